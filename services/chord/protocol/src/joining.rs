@@ -206,6 +206,9 @@ impl Chord {
             }
             return;
         };
+        if self.is_announcing_leave() {
+            return;
+        }
         match self.store.first_outside(&[self.stored_interval()]) {
             // The key arrived while the successor was unknown or another one.
             Some((place, _)) if !self.is_offering() => {
@@ -252,6 +255,13 @@ impl Chord {
         for neighbour in neighbours {
             self.ask(&neighbour, question.clone(), Purpose::Leave, out);
         }
+    }
+
+    /// Whether the node waits for answers to its announcement. It must not hand over again
+    /// meanwhile, because the successor would take it back as predecessor, and later suspect it.
+    pub(crate) fn is_announcing_leave(&self) -> bool {
+        matches!(&self.phase, Phase::Leaving(waits) if !waits.is_empty())
+            && self.pending.values().any(|asked| matches!(asked.purpose, Purpose::Leave))
     }
 
     /// A neighbour has acknowledged the departure, or timed out. Only the successor must

@@ -51,6 +51,7 @@ impl Chord {
         };
         let question = match self.phase {
             Phase::Member => Question::Notify,
+            Phase::Leaving(_) if self.is_announcing_leave() => return,
             Phase::Leaving(_) => Question::TakeOver(self.successors.clone()),
             Phase::Joining(_) | Phase::Left => Question::Describe,
         };
@@ -205,6 +206,7 @@ impl Chord {
     /// Removes a peer from all tables. `instead` are its successors, which replace it in the list.
     pub(crate) fn remove_peer(&mut self, peer: &Peer, instead: &[Peer], out: &mut Outbox<Self>) {
         self.fingers.remove(peer.id);
+        self.next_predecessor.take_if(|next| next == peer);
         if self.predecessor.as_ref() == Some(peer) {
             let next_predecessor = self.next_predecessor.take();
             let next_predecessor = next_predecessor

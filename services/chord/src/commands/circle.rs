@@ -69,7 +69,7 @@ impl Layout {
         let steps = 32 * radius;
         for step in 0..steps {
             let (column, row) = cell(step as f64 / steps as f64, radius, centre);
-            canvas.rows[row][column] = ('·', Some(Colour::Grey));
+            canvas.rows[row][column] = ('·', Some(Colour::BrightBlack));
         }
         // Where the circle begins and ends in each row.
         let edges: Vec<(usize, usize)> = canvas.rows.iter().map(|row| edges(row)).collect();

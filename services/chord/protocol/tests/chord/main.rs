@@ -5,6 +5,7 @@ mod alone;
 mod audit;
 mod clients;
 mod large;
+mod leaving;
 mod liars;
 mod plan;
 mod scenes;

@@ -1,0 +1,47 @@
+//! All nodes of a ring leave, one after another.
+
+use chord_protocol::{Action, Chord, Config, Id, Mode, Notice, Request};
+use protocol::{NodeId, Ticket};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use simulator::{FaultProfile, Simulator};
+
+use crate::ms;
+use crate::simulation::{operation, peer};
+
+/// A node that suspects another one waits for it, instead of discarding the last copy of its keys.
+/// So the last node can leave only if it suspects none of those that left before.
+#[test]
+fn last_node_does_not_wait_for_nodes_that_left() {
+    for seed in 0..300 {
+        let mut nodes = [8, 16, 24].map(NodeId);
+        let mut simulator = Simulator::new(seed, nodes, |me: NodeId, _, seed| {
+            Chord::new(Config::of(peer(me.0), 5), vec![peer(8)], StdRng::seed_from_u64(seed))
+        });
+        // One latency for all messages, because a link keeps their order.
+        let latency = simulator.random().random_range(ms(1)..ms(100));
+        let profile =
+            FaultProfile { latency: latency..=latency, hint: 1.0, ..FaultProfile::calm() };
+        simulator.set_fault_profile(profile);
+        let save = Action::Save(b"value".as_slice().into());
+        let save = operation(Id(3), b"key".as_slice(), save);
+        let save = Request::Perform(Ticket(1), save, Mode::Iterative, ms(5_000));
+        simulator.request(nodes[0], save);
+        simulator.run_until(ms(5_000), |_, _| ());
+        nodes.shuffle(simulator.random());
+        for node in nodes {
+            let key = b"key".as_slice().into();
+            assert!(simulator.node(node).unwrap().value(Id(3), &key).is_some(), "seed {seed}");
+            let at = simulator.now() + simulator.random().random_range(ms(0)..ms(8_000));
+            simulator.request_at(at, node, Request::Leave);
+            while simulator.is_up(node) {
+                let step = simulator.step_until(at + ms(3_000));
+                let step = step.unwrap_or_else(|| panic!("seed {seed}: {node:?} does not leave"));
+                if step.notices.iter().any(|notice| matches!(notice, Notice::Left)) {
+                    simulator.crash(step.node);
+                }
+            }
+        }
+    }
+}
