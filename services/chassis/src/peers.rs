@@ -68,13 +68,13 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(if cfg!(test) { 60 } else
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 5 });
 /// How often links without messages are closed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
 
 /// The other node has a newer link already.
 const ALREADY_LINKED: &str = "ALREADY_LINKED";
 /// The node at this address has another id.
 const OTHER_NODE: &str = "OTHER_NODE";
-/// Another node has this id or name.
+/// Another running node has this id or name.
 const OTHER_IDENTITY: &str = "OTHER_IDENTITY";
 
 /// A node, and where it accepts links.
@@ -477,14 +477,20 @@ where
             has_id != (link.peer.name == them.name) || has_id && has_moved
         };
         let is_me = them.node == me.id.0 || them.name == me.name;
-        let other = links.values().find(is_other).map(|link| &link.peer);
-        let Some(known) = is_me.then_some(me).or(other) else { return Ok(()) };
+        let other = links.values().find(is_other);
+        let (known, reason) = match other {
+            _ if is_me => (me, OTHER_IDENTITY),
+            Some(link) if link.is_open() => (&link.peer, OTHER_IDENTITY),
+            // This node's own settings may be the wrong ones, so the other node must not stop.
+            Some(link) => (&link.peer, "OTHER_MEMBERS"),
+            None => return Ok(()),
+        };
         let message = format!(
             "{} at {} says that it is node {}, but that is {} at {}: give each node a name and an \
              id of its own, the same on all nodes",
             them.name, them.address, them.node, known.name, known.address
         );
-        reject(OTHER_IDENTITY, message)
+        reject(reason, message)
     }
 }
 

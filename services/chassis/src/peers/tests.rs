@@ -63,7 +63,9 @@ struct Node<M: Clone + Debug + Send + 'static> {
 
 impl<M: Clone + Debug + Send + 'static> Drop for Node<M> {
     fn drop(&mut self) {
-        self.runtime.take().expect("it runs").shutdown_background();
+        // Waits until its sockets are closed. An async test may not do that in its own thread.
+        let runtime = self.runtime.take();
+        std::thread::spawn(|| drop(runtime)).join().unwrap();
     }
 }
 
@@ -80,12 +82,13 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).enable_all().build().unwrap();
         let (inbox, receiver) = Inbox::new();
-        let address = identity.me.address.clone();
+        let listener = std::net::TcpListener::bind(&identity.me.address).unwrap();
+        listener.set_nonblocking(true).unwrap();
         let peers =
             Peers::with(Connector::new(None), Traffic::default(), identity, inbox, TestHooks);
         let service = peers.service();
         runtime.spawn(async move {
-            let listener = TcpListener::bind(address).await.unwrap();
+            let listener = TcpListener::from_std(listener).unwrap();
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
             Server::builder().add_service(service).serve_with_incoming(incoming).await
         });
@@ -130,18 +133,13 @@ where
     B: Clone + Debug + Send + Serialize + DeserializeOwned + 'static,
 {
     let addresses = [free_address(), free_address()];
-    let one = Node::start(identity(1, &addresses[0]));
+    let mut one = Node::start(identity(1, &addresses[0]));
     let mut other = Node::start(identity(2, &addresses[1]));
     one.peers.add(peer(2, &addresses[1]));
-    while other.inbox.0.is_empty() {
-        one.send(2, a);
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    one.send(2, a);
     other.next().await;
-    let mut one = one;
     other.send(1, b);
     one.next_message().await;
-    while other.inbox.0.try_recv().is_ok() {}
     (one, other)
 }
 
@@ -302,8 +300,11 @@ async fn rejection_of(node: &Node<u32>, change: impl FnOnce(&mut Identity)) -> S
 #[tokio::test]
 async fn strangers_are_rejected_with_the_reason() {
     let (one, _other) = pair(&0_u32, &0_u32).await;
+    one.peers.add(peer(4, "127.0.0.1:4"));
     for (reason, change) in [
-        ("OTHER_SYSTEM", (|it| it.system = "chat") as fn(&mut Identity)),
+        // The name of a node that is only known from the settings.
+        ("OTHER_MEMBERS", (|it| it.me.name = "l4".into()) as fn(&mut Identity)),
+        ("OTHER_SYSTEM", |it| it.system = "chat"),
         ("OTHER_VERSION", |it| it.version = 2),
         ("OTHER_CLUSTER", |it| it.cluster = "b".into()),
         // The id, the name and the address of a node that is linked.
