@@ -120,15 +120,19 @@ impl AnyNode {
         Box::pin(async move {
             let end = Instant::now() + self.deadline;
             let (mut problem, mut attempts) = ("the deadline is too short".to_owned(), 0);
-            let mut backoff = FIRST_BACKOFF;
+            // The reason of a node that answers says more than the silence of the others.
+            let (mut backoff, mut refusal) = (FIRST_BACKOFF, None);
             loop {
                 let left = end.saturating_duration_since(Instant::now());
                 if left.is_zero() {
-                    return Err(CallError::Unreachable(problem));
+                    return Err(CallError::Unreachable(refusal.unwrap_or(problem)));
                 }
                 let node = self.connection.lock().expect("no holder panics").node;
                 match self.attempt(node, left, send).await {
                     Err(CallError::Unreachable(why)) => problem = why,
+                    Err(CallError::Rejected(status)) if status.code() == Code::Unavailable => {
+                        refusal = Some(format!("{}: {}", self.addresses[node], reason(&status)));
+                    }
                     ended => return ended,
                 }
                 self.leave(node);
@@ -164,7 +168,7 @@ impl AnyNode {
         };
         match tokio::time::timeout(left, send(channel, left)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(status)) if loss(&status).is_some() || status.code() == Code::Unavailable => {
+            Ok(Err(status)) if loss(&status).is_some() => {
                 Err(CallError::Unreachable(format!("{address}: {}", reason(&status))))
             }
             Ok(Err(status)) => Err(CallError::Rejected(status)),
