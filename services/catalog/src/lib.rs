@@ -8,15 +8,15 @@ use command::{Commands, Panel};
 use prove::Workload;
 
 macro_rules! systems {
-    ($($(#[$condition:meta])* $system:ident,)*) => {
+    ($($system:ident,)*) => {
         /// The roles of each system.
-        pub static ROLES: &[&[&Role]] = &[$($(#[$condition])* $system::ROLES,)*];
+        pub static ROLES: &[&[&Role]] = &[$($system::ROLES,)*];
         /// The commands of each system.
-        pub static COMMANDS: &[&Commands] = &[$($(#[$condition])* &$system::COMMANDS,)*];
+        pub static COMMANDS: &[&Commands] = &[$(&$system::COMMANDS,)*];
         /// The page of each system in the console.
-        pub static PANELS: &[&Panel] = &[$($(#[$condition])* &$system::PANEL,)*];
+        pub static PANELS: &[&Panel] = &[$(&$system::PANEL,)*];
         /// What `ensemble prove` does with each system.
-        pub static WORKLOADS: &[&Workload] = &[$($(#[$condition])* &$system::WORKLOAD,)*];
+        pub static WORKLOADS: &[&Workload] = &[$(&$system::WORKLOAD,)*];
     };
 }
 
@@ -30,8 +30,6 @@ systems! {
     chord,
     gossip,
     multicast,
-    // Its workers need the processes of Unix. On Windows, Docker runs it.
-    #[cfg(unix)]
     tasks,
     text,
     primes,

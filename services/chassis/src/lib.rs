@@ -10,8 +10,6 @@ pub mod channel;
 pub mod client;
 mod drive;
 mod faults;
-#[cfg(unix)]
-pub mod guardian;
 pub mod health;
 mod host;
 pub mod inject;

@@ -1,6 +1,7 @@
 //! What differs between operating systems. The functions have the same names everywhere, so that
 //! no other module needs to know where it runs.
 
+pub mod guardian;
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]

@@ -15,6 +15,7 @@ use tracing::{error, info};
 
 use crate::channel::Connector;
 use crate::logs::Logs;
+use crate::platform::guardian;
 use crate::settings::{self, Common, Environment, Settings, Variable};
 use crate::telemetry::Telemetry;
 use crate::{Events, Faults, Shutdown, Tls, Traffic, health, platform, telemetry};
@@ -105,8 +106,7 @@ pub fn run_role(role: &'static Role, arguments: Vec<String>) -> ExitCode {
             println!("{} {}", role.name, env!("CARGO_PKG_VERSION"));
             return ExitCode::SUCCESS;
         }
-        #[cfg(unix)]
-        [crate::guardian::ARGUMENT] => return crate::guardian::run(),
+        [guardian::ARGUMENT] => return guardian::run(),
         ["health"] => return exit_code(role, probe(role, &environment, "")),
         ["health", service] => return exit_code(role, probe(role, &environment, service)),
         [option, ..] if option.starts_with('-') => {

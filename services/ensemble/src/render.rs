@@ -34,7 +34,7 @@ fn pretty(event: &Map<String, Value>) -> String {
     if let Some(timestamp) = event.get("timestamp").and_then(Value::as_str) {
         // Only the time of day.
         let time = timestamp.get(11..23).unwrap_or(timestamp);
-        parts.push(paint(Colour::Grey, printable(time)));
+        parts.push(paint(Colour::BrightBlack, printable(time)));
     }
     let level = event.get("level").and_then(Value::as_str).unwrap_or_default();
     parts.push(paint(colour(level), format!("{:5}", printable(level))));
@@ -55,7 +55,9 @@ fn message_and_fields(event: &Map<String, Value>) -> Vec<String> {
         ["fields", "level", "message", "service", "span", "spans", "target", "timestamp"];
     for (name, value) in fields {
         if !HIDDEN_FIELDS.contains(&name.as_str()) {
-            parts.push(paint(Colour::Grey, format!("{}=", printable(name))) + &unquoted(value));
+            parts.push(
+                paint(Colour::BrightBlack, format!("{}=", printable(name))) + &unquoted(value),
+            );
         }
     }
     parts
@@ -66,7 +68,7 @@ fn colour(level: &str) -> Colour {
         "ERROR" => Colour::Red,
         "WARN" => Colour::Yellow,
         "INFO" => Colour::Green,
-        _ => Colour::Grey,
+        _ => Colour::BrightBlack,
     }
 }
 

@@ -142,7 +142,7 @@ impl Services {
         let Supervisor { plan, folder, .. } = supervisor;
         let width = width(&plan.units);
         let log = LogFile::open(folder.log(SUPERVISOR_NAME))?;
-        let sink = Sink::new(log, screen.clone(), SUPERVISOR_NAME, width, Colour::Grey);
+        let sink = Sink::new(log, screen.clone(), SUPERVISOR_NAME, width, Colour::BrightBlack);
         Ok(Self {
             folder: folder.clone(),
             state: State {

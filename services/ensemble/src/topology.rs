@@ -25,7 +25,7 @@ const FILE: &str = "compose.yaml";
 /// Contains locks, state, logs and volumes.
 const STATE_FOLDER: &str = ".ensemble";
 /// Variables that child processes inherit, in any case: Windows has `Path`.
-const INHERITED_VARIABLES: [&str; 9] = [
+const INHERITED_VARIABLES: [&str; 11] = [
     "HOME",
     "PATH",
     "RUST_BACKTRACE",
@@ -36,6 +36,9 @@ const INHERITED_VARIABLES: [&str; 9] = [
     "TEMP",
     "TMP",
     "USERPROFILE",
+    // The shell of Windows finds programs with these.
+    "COMSPEC",
+    "PATHEXT",
 ];
 
 #[derive(Clone)]

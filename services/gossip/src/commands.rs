@@ -100,7 +100,7 @@ impl Run for Gossip {
                         session.progress(missed).await;
                     }
                     if let Some(rumour) = response.rumour {
-                        let author = paint(Colour::Grey, format!("{}:", rumour.author));
+                        let author = paint(Colour::BrightBlack, format!("{}:", rumour.author));
                         let key = rumour.key.iter().map(|key| format!("{key} = "));
                         let text = format!("{author} {}{}", key.collect::<String>(), rumour.text);
                         session.answer(text, rumour_json(&rumour)).await;

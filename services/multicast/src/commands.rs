@@ -143,7 +143,7 @@ async fn print(session: &Session, batch: &WatchResponse, limit: usize) -> usize 
     let (clock, node) = (clock_count(position), position.sender);
     if !batch.members.is_empty() {
         let members = batch.members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let text = paint(Colour::Grey, format!("the members are {members}"));
+        let text = paint(Colour::BrightBlack, format!("the members are {members}"));
         session.answer(text, json!({ "clock": clock, "members": batch.members })).await;
     }
     let mut count = 0;

@@ -14,7 +14,7 @@
 //! | `workload.rs` | what `ensemble prove tasks` does, and the rules that it can break |
 //!
 //! A command runs under a guardian, which ends it with everything that it has started when its
-//! worker dies, freezes or loses its lease: see [`chassis::guardian`]. So a task may run again
+//! worker dies, freezes or loses its lease: see [`chassis::platform::guardian`]. So a task may run again
 //! without running twice at the same time.
 
 mod access;

@@ -1,11 +1,11 @@
 //! The roles `task-master` and `task-worker`.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chassis::{Chassis, Environment, Role, Services, Settings as _, Switch, guardian};
+use chassis::platform::guardian;
+use chassis::{Chassis, Environment, Role, Services, Settings as _, Switch};
 
 use crate::access::Access;
 use crate::database::Database;
@@ -15,8 +15,6 @@ use crate::service::Service;
 use crate::task::{Labels, check_name};
 use crate::worker::{Config, Limits, Worker};
 
-/// Variables of a worker that its commands inherit.
-const INHERITED: [&str; 7] = ["HOME", "LANG", "LC_ALL", "PATH", "TMPDIR", "TZ", "USER"];
 const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
 chassis::settings! {
@@ -59,8 +57,8 @@ chassis::settings! {
         slots: u32 = "4",
         /// Its labels, as `name=value,…`: a task can ask for them.
         labels: Option<String> = "",
-        /// The shell for command lines.
-        shell: String = "/bin/sh",
+        /// The shell for command lines, if it is not `/bin/sh`, or `cmd.exe` on Windows.
+        shell: Option<String> = "",
         /// If set, only these programs run, and no shell: `program,…`.
         programs: Option<String> = "",
         /// Time limit for tasks without one of their own, in seconds.
@@ -143,6 +141,11 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
 async fn serve_worker(chassis: Chassis) -> anyhow::Result<()> {
     let settings: WorkerSettings = chassis.environment.read()?;
     ensure!(settings.slots > 0, "TASKS_SLOTS=0: at least 1");
+    ensure!(
+        guardian::HAS_LIMITS || settings.memory_mib.or(settings.processes).is_none(),
+        "TASKS_MEMORY_MIB, TASKS_PROCESSES: a worker cannot enforce them on this operating system; \
+         unset them, or run the worker in Docker"
+    );
     check_name("TASKS_ID", &settings.id).map_err(anyhow::Error::msg)?;
     let labels = items(settings.labels.as_deref().unwrap_or_default()).map(|pair| {
         let (name, value) = pair
@@ -151,7 +154,8 @@ async fn serve_worker(chassis: Chassis) -> anyhow::Result<()> {
         anyhow::Ok((name.trim().to_owned(), value.trim().to_owned()))
     });
     let grace = Duration::from_millis(chassis.common.grace_ms);
-    let folder = Path::new(chassis.environment.get("TMPDIR").unwrap_or("/tmp"));
+    // No other process of this machine has the same address. Windows forbids `:` in a name.
+    let session_file = format!("ensemble-task-worker-{}", chassis.address).replace(':', "-");
     let config = Config {
         name: settings.id.clone(),
         labels: labels.collect::<Result<_, _>>()?,
@@ -161,8 +165,7 @@ async fn serve_worker(chassis: Chassis) -> anyhow::Result<()> {
         limits: limits(&settings, &chassis.environment),
         // The rest is for stopping those that have not ended, and for reporting it.
         drain: grace / 2,
-        // No other process of this machine has the same address.
-        session_file: folder.join(format!("ensemble-task-worker-{}", chassis.address)),
+        session_file: std::env::temp_dir().join(session_file),
     };
     ensure!(!config.masters.is_empty(), "TASKS_MASTERS: name at least one");
     guardian::adopt_orphans();
@@ -174,14 +177,16 @@ async fn serve_worker(chassis: Chassis) -> anyhow::Result<()> {
 }
 
 fn limits(settings: &WorkerSettings, environment: &Environment) -> Limits {
-    let inherited = INHERITED
-        .iter()
-        .filter_map(|name| Some(((*name).to_owned(), environment.get(name)?.to_owned())));
+    let inherited = guardian::INHERITED.iter().filter_map(|wanted| {
+        // Windows has `Path`.
+        let (_, value) = environment.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
+        Some(((*wanted).to_owned(), value.to_owned()))
+    });
     let mut environment: Labels = inherited.collect();
     environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
     Limits {
         environment,
-        shell: settings.shell.clone(),
+        shell: settings.shell.as_deref().unwrap_or(guardian::SHELL).to_owned(),
         programs: items(settings.programs.as_deref().unwrap_or_default()).collect(),
         time_limit_ms: settings.time_limit.map(|seconds| seconds * 1_000),
         grace_ms: settings.stop_ms,

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use chassis::guardian::clock_ms;
+use chassis::platform::guardian::clock_ms;
 use chassis::{Chassis, Events, Shutdown};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chassis::client::CallError;
+use chassis::platform::guardian::SHELL;
 use prove::{Client, Failure, FaultKind, Faults, History, Judgement, Violation, Workload};
 use rand::Rng as _;
 use serde_json::{Value, json};
@@ -22,6 +23,11 @@ const COMMAND: &str = "
     lock=${TMPDIR:-/tmp}/ensemble-$RUN-$TASK_ID
     exec 9>$lock; flock -n 9; [ $? -ne 1 ] || exit 99
     echo attempt $TASK_ATTEMPT; sleep $PAUSE; rm -f $lock";
+/// The same for `cmd.exe`, which cannot write to a file that is open. It pings once a second.
+const CMD_COMMAND: &str = concat!(
+    r#"(ping -n %PINGS% 127.0.0.1 >"%TEMP%\ensemble-%RUN%-%TASK_ID%" || if errorlevel 1 exit 99)"#,
+    r#" & del "%TEMP%\ensemble-%RUN%-%TASK_ID%""#,
+);
 /// The label of all tasks of a proof.
 const RUN: &str = "prove";
 /// The label with the name of a task.
@@ -57,6 +63,7 @@ fn connect(client: &Client, deadline: Duration) -> anyhow::Result<client::Client
 
 async fn submit(mut client: Client) -> Result<(), Failure> {
     let tasks = connect(&client, client.deadline())?;
+    let command = if SHELL == "cmd.exe" { CMD_COMMAND } else { COMMAND };
     for number in 1_u64.. {
         if !client.next().await {
             break;
@@ -65,10 +72,11 @@ async fn submit(mut client: Client) -> Result<(), Failure> {
         let pairs = [(RUN, client.run()), (NAME, &name)];
         let labels = pairs.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
         // Some outlive the lease of a lost worker, if TASKS_LEASE_MS=1000.
-        let pause = if client.random.random_bool(0.02) { "2" } else { "0.02" };
-        let env = [("RUN", client.run()), ("PAUSE", pause)];
+        let (pause, pings) =
+            if client.random.random_bool(0.02) { ("2", "3") } else { ("0.02", "1") };
+        let env = [("RUN", client.run()), ("PAUSE", pause), ("PINGS", pings)];
         let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let spec = Spec { cmd: COMMAND.to_owned(), labels, env, ..Spec::default() };
+        let spec = Spec { cmd: command.to_owned(), labels, env, ..Spec::default() };
         let call = client.begin("submit", json!({ "task": name }));
         let id = match tasks.submit(spec).await {
             Ok(id) => id,

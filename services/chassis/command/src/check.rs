@@ -98,7 +98,7 @@ fn table(guarantees: &[Guarantee]) -> String {
         let verdict = match guarantee.holds {
             Some(true) => Cell::painted("holds", Colour::Green),
             Some(false) => Cell::painted("violated", Colour::Red),
-            None => Cell::painted("not judged", Colour::Grey),
+            None => Cell::painted("not judged", Colour::BrightBlack),
         };
         table.row([verdict, guarantee.checked.into(), (&guarantee.title).into()]);
     }

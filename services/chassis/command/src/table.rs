@@ -3,28 +3,12 @@
 
 use std::fmt::{self, Display};
 
-/// A terminal colour, by its ANSI number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Colour {
-    /// Failed, lost, violated.
-    Red = 31,
-    /// As it should be.
-    Green = 32,
-    /// Not as it should be, and likely to recover.
-    Yellow = 33,
-    /// To tell things apart.
-    Blue = 34,
-    /// To tell things apart.
-    Magenta = 35,
-    /// To tell things apart.
-    Cyan = 36,
-    /// Less important than the rest.
-    Grey = 90,
-}
+pub use anstyle::AnsiColor as Colour;
 
 /// The text in a colour.
 pub fn paint(colour: Colour, text: impl Display) -> String {
-    format!("\x1b[{}m{text}\x1b[0m", colour as u8)
+    let style = colour.on_default();
+    format!("{style}{text}{style:#}")
 }
 
 /// The text without its colours.
@@ -66,7 +50,7 @@ impl<T: Display> From<T> for Cell {
 impl Table {
     /// A table with these column names and no rows.
     pub fn new<const N: usize>(heading: [&str; N]) -> Self {
-        Self { rows: vec![heading.map(|text| Cell::painted(text, Colour::Grey)).into()] }
+        Self { rows: vec![heading.map(|text| Cell::painted(text, Colour::BrightBlack)).into()] }
     }
 
     /// Adds a row.

@@ -71,15 +71,17 @@ pub fn detach_from_terminal(command: &mut Command) {
 
 /// Ends the processes that this one starts from now on when it ends in any way.
 pub fn end_children_with_this_process() {
-    let mut limits = ExtendedLimitInfo::new();
-    limits.limit_kill_on_job_close();
     // If this fails, roles still end themselves when their standard input closes.
-    if let Ok(job) = Job::create_with_limit_info(&limits)
-        && job.assign_current_process().is_ok()
-    {
-        // Windows closes the job when this process ends.
-        job.into_handle();
-    }
+    let _ = join_new_job();
+}
+
+/// Puts this process and its future descendants into a job that ends with this process.
+pub(super) fn join_new_job() -> io::Result<()> {
+    let job = Job::create_with_limit_info(ExtendedLimitInfo::new().limit_kill_on_job_close())?;
+    job.assign_current_process()?;
+    // Windows closes the job when this process ends.
+    job.into_handle();
+    Ok(())
 }
 
 /// Sends a signal to a process.
@@ -164,10 +166,12 @@ pub fn write_vectored_at(file: &File, buffers: &[IoSlice<'_>], offset: u64) -> i
     Ok(length)
 }
 
-/// Returns the largest number, because the free space is unknown here. A full disk is noticed when
-/// it is written to.
-pub fn free_space(_: &Path) -> io::Result<u64> {
-    Ok(u64::MAX)
+/// Bytes that can be written to the disk of this folder.
+pub fn free_space(path: &Path) -> io::Result<u64> {
+    let mut free = 0;
+    winsafe::GetDiskFreeSpaceEx(Some(&path.to_string_lossy()), Some(&mut free), None, None)
+        .map_err(|error| io::Error::from_raw_os_error(error.raw().cast_signed()))?;
+    Ok(free)
 }
 
 /// Reads and writes at an offset, like the trait of the same name for Linux.

@@ -103,6 +103,6 @@ fn colour(state: Phase) -> Colour {
         Phase::Healthy | Phase::Finished => Colour::Green,
         Phase::Waiting | Phase::Starting | Phase::Restarting => Colour::Yellow,
         Phase::Unhealthy | Phase::Failed => Colour::Red,
-        Phase::Stopped => Colour::Grey,
+        Phase::Stopped => Colour::BrightBlack,
     }
 }

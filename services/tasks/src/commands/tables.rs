@@ -24,7 +24,7 @@ fn command(spec: &Spec) -> String {
 
 fn colour(state: State) -> Colour {
     match state {
-        State::Queued => Colour::Grey,
+        State::Queued => Colour::BrightBlack,
         State::Running => Colour::Blue,
         State::Succeeded => Colour::Green,
         State::Failed => Colour::Red,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chassis::guardian::{Cause, Ended, Launch, clock_ms};
+use chassis::platform::guardian::{Cause, Ended, Launch, Output, clock_ms};
 use tokio::sync::{mpsc, watch};
 
 use super::command::{Guardians, Wish};
@@ -52,7 +52,7 @@ impl Runner {
         };
         let reporting = async {
             let (mut kept, mut dropped, mut number) = (0, 0, 0);
-            while let Some(Chunk { mut data, is_error }) = output.recv().await {
+            while let Some(Output { mut data, is_error }) = output.recv().await {
                 let length = data.len();
                 data.truncate(self.limits.output - kept);
                 kept += data.len();
@@ -108,32 +108,21 @@ impl Runner {
         &self,
         launch: Launch,
         wish: watch::Receiver<Wish>,
-        pieces: mpsc::Sender<Chunk>,
+        pieces: mpsc::Sender<Output>,
     ) -> End {
         let time_limit_ms = launch.time_limit_ms.unwrap_or_default();
         let died = |reason: String| End { reason, returned: true, ..End::default() };
-        let mut guardian = match self.guardians.take() {
-            Ok(guardian) => guardian,
-            Err(error) => return died(format!("the worker cannot start a process: {error}")),
-        };
         // After a pause, a task may arrive before the answer that renews the lease.
         let (mut lease_end, mut early) = (self.lease_end.clone(), wish.clone());
         tokio::select! {
             _ = lease_end.wait_for(|end| clock_ms() < *end) => (),
             _ = early.wait_for(|wish| *wish != Wish::Run) => {
-                self.guardians.give_back(guardian);
                 return died("its worker was stopped".into());
             }
         }
-        match guardian.run(launch, lease_end, wish.clone(), &pieces).await {
-            Ok(ended) => {
-                self.guardians.give_back(guardian);
-                end(ended, time_limit_ms, *wish.borrow())
-            }
-            Err(error) => {
-                self.guardians.bury(guardian).await;
-                died(format!("the command lost its guardian: {error}"))
-            }
+        match self.guardians.run(launch, lease_end, wish.clone(), pieces).await {
+            Ok(ended) => end(ended, time_limit_ms, *wish.borrow()),
+            Err(error) => died(format!("the guardian of the command failed: {error}")),
         }
     }
 }

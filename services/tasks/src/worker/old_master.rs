@@ -1,14 +1,13 @@
 //! Works for a master of the document, which sends command lines and wants no reports.
 
 use chassis::Shutdown;
-use chassis::guardian::Launch;
+use chassis::platform::guardian::{Launch, Output};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
 use tracing::{info, warn};
 
 use super::Worker;
 use super::command::Wish;
-use crate::task::Chunk;
 
 impl Worker {
     /// Runs one command after the other, and prints what they write.
@@ -42,33 +41,18 @@ impl Worker {
             processes: limits.processes,
             ..Launch::default()
         };
-        let mut guardian = match guardians.take() {
-            Ok(guardian) => guardian,
-            Err(error) => return warn!(command, %error, "cannot run a command"),
-        };
         // There is no lease.
         let (lease_end, wish) = (watch::Sender::new(u64::MAX), watch::Sender::new(Wish::Run));
         let (pieces, mut output) = mpsc::channel(1);
-        let running = async {
-            let (lease_end, wish) = (lease_end.subscribe(), wish.subscribe());
-            let ended = guardian.run(launch, lease_end, wish, &pieces).await;
-            drop(pieces);
-            ended
-        };
+        let running = guardians.run(launch, lease_end.subscribe(), wish.subscribe(), pieces);
         let printing = async {
-            while let Some(Chunk { data, .. }) = output.recv().await {
+            while let Some(Output { data, .. }) = output.recv().await {
                 info!(target: "output", "{}", String::from_utf8_lossy(&data).trim_end());
             }
         };
         match tokio::join!(running, printing).0 {
-            Ok(ended) => {
-                info!(command, exit_code = ended.code, "a command has ended");
-                guardians.give_back(guardian);
-            }
-            Err(error) => {
-                warn!(command, %error, "a command has ended with its guardian");
-                guardians.bury(guardian).await;
-            }
+            Ok(ended) => info!(command, exit_code = ended.code, "a command has ended"),
+            Err(error) => warn!(command, %error, "the guardian of a command failed"),
         }
     }
 }

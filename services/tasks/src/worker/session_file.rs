@@ -4,12 +4,10 @@
 
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::fs::OFlags;
-use rustix::io::{FdFlags, fcntl_setfd};
+use chassis::platform::{FileExt as _, OpenOptionsExt as _, guardian, refuse_links};
 use tokio::time::{Instant, sleep};
 
 /// After a worker was killed, its commands end within this time.
@@ -27,8 +25,7 @@ impl SessionFile {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
         // In a folder for all users, the name could be a link to something else.
-        options.mode(0o600).custom_flags(OFlags::NOFOLLOW.bits() as i32);
-        let file = options.open(path)?;
+        let file = refuse_links(&mut options).mode(0o600).open(path)?;
         let started = Instant::now();
         while let Err(error) = file.try_lock() {
             if started.elapsed() >= LOCK_TIMEOUT {
@@ -36,7 +33,7 @@ impl SessionFile {
             }
             sleep(RETRY_INTERVAL).await;
         }
-        fcntl_setfd(&file, FdFlags::empty())?;
+        guardian::share_lock(&file)?;
         let mut last = String::new();
         (&file).take(SESSION_LIMIT).read_to_string(&mut last)?;
         Ok((Self(file), Some(last).filter(|last| !last.is_empty())))

@@ -34,7 +34,7 @@ pub(super) fn run(
 fn story(workload: &Workload, flaw: &Flaw, finding: &Finding) -> String {
     let mut text = format!("{} with a flaw: {}.\n\n", workload.system, flaw.about);
     for (at, line) in &finding.story {
-        let at = paint(Colour::Grey, format!("{:8.3} s", at.as_secs_f64()));
+        let at = paint(Colour::BrightBlack, format!("{:8.3} s", at.as_secs_f64()));
         let _ = writeln!(text, "{at}  {line}");
     }
     let reason = finding.reason.trim_end();

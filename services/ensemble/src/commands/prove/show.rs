@@ -72,7 +72,7 @@ pub(super) fn summary(workload: &Workload, seed: u64, proof: &Proof, report: &Pa
         let verdict = match judgement.holds() {
             Some(true) => TableCell::painted("holds", Colour::Green),
             Some(false) => TableCell::painted("violated", Colour::Red),
-            None => TableCell::painted("not judged", Colour::Grey),
+            None => TableCell::painted("not judged", Colour::BrightBlack),
         };
         guarantees.row([verdict, judgement.checked.into(), (&judgement.title).into()]);
     }

@@ -1,91 +1,126 @@
-//! A small process between this one and the commands that it runs, one command at a time. It ends
-//! the command with all processes that the command has started when this process dies, asks for it,
-//! or no longer renews the lease: also if this process is frozen.
-//!
-//! It is the same program, started with the argument `guardian`. Its standard input is a socket for
-//! orders and results, one JSON object per line; its standard output and error are those of the
-//! commands.
+//! The guardian on Linux and macOS. It runs one command after the other, each in a process group of
+//! its own. Its standard input is a socket for orders and results.
 
-use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
+use std::process::{Child, ExitCode, ExitStatus};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 use std::{env, fs, thread};
 
-use rustix::io::Errno;
+use rustix::buffer::spare_capacity;
+use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::process::{
-    Pid, Resource, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, getrlimit, kill_process,
-    kill_process_group, setrlimit, setsid, wait, waitid, waitpgid,
+    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, getrlimit,
+    kill_process, kill_process_group, setrlimit, setsid, wait, waitid, waitpgid,
 };
 use rustix::time::{ClockId, clock_gettime};
-use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 
-/// The argument that makes a role's binary a guardian.
-pub(crate) const ARGUMENT: &str = "guardian";
-/// How often the deadlines of a running command are checked. The clock may jump forwards while the
-/// machine sleeps, so one long sleep is not enough.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+use super::{CHECK_INTERVAL, Cause, Event, Launch, Order, Output, PIPE_BYTES, json_line};
 
-/// An order to the guardian.
-#[derive(Debug, Serialize, Deserialize)]
-pub enum Order {
-    /// Run a command. The guardian answers with [`Ended`].
-    Run(Launch),
-    /// The command may run until this time of [`clock_ms`].
-    Renew(u64),
-    /// Stop the command.
-    Stop,
+/// The shell for command lines.
+pub const SHELL: &str = "/bin/sh";
+/// The variables that commands inherit.
+pub const INHERITED: &[&str] = &["HOME", "LANG", "LC_ALL", "PATH", "TMPDIR", "TZ", "USER"];
+/// Whether [`Launch::memory`] and [`Launch::processes`] are enforced.
+pub const HAS_LIMITS: bool = true;
+
+/// The guardians of this process. Locked while one starts, so that it is not taken for an orphan.
+static GUARDIANS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+
+/// A guardian, as its parent uses it.
+#[derive(Debug)]
+pub struct Guardian {
+    child: Child,
+    orders: OwnedWriteHalf,
+    results: tokio::io::Lines<tokio::io::BufReader<OwnedReadHalf>>,
+    /// The standard output and error.
+    pipes: [pipe::Receiver; 2],
 }
 
-/// A command to run.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Launch {
-    /// The program and its arguments.
-    pub arguments: Vec<String>,
-    /// All environment variables.
-    pub environment: BTreeMap<String, String>,
-    /// The working directory, if it is not that of the guardian.
-    pub directory: Option<String>,
-    /// What the command reads from its standard input.
-    pub input: String,
-    /// The command may run until this time of [`clock_ms`].
-    pub lease_end: u64,
-    /// The command is stopped after this time, in milliseconds.
-    pub time_limit_ms: Option<u64>,
-    /// Time between SIGTERM and SIGKILL, in milliseconds.
-    pub grace_ms: u64,
-    /// The most memory of each process, in bytes.
-    pub memory: Option<u64>,
-    /// The most processes of this user.
-    pub processes: Option<u64>,
+impl Guardian {
+    /// Whether a guardian can run another command after the first.
+    pub const IS_REUSABLE: bool = true;
+
+    /// Starts a guardian.
+    pub fn start() -> io::Result<Self> {
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        let (results, orders) = tokio::net::UnixStream::from_std(ours)?.into_split();
+        let ((output, output_end), (error, error_end)) = (io::pipe()?, io::pipe()?);
+        let receiver = pipe::Receiver::from_owned_fd;
+        let pipes = [receiver(output.into())?, receiver(error.into())?];
+        let program = env::current_exe()?;
+        // An upgrade may have replaced the file. Linux can still run the old one.
+        let mut command =
+            super::command(if program.exists() { program } else { "/proc/self/exe".into() });
+        // Otherwise mimalloc maps a gigabyte at once, which counts towards the limit of memory.
+        command.env("MIMALLOC_ARENA_EAGER_COMMIT", "0");
+        command.stdin(OwnedFd::from(theirs)).stdout(output_end).stderr(error_end);
+        let mut guardians = GUARDIANS.lock().expect("no holder panics");
+        let child = command.spawn()?;
+        guardians.push(Pid::from_child(&child));
+        Ok(Self { child, orders, results: tokio::io::BufReader::new(results).lines(), pipes })
+    }
+
+    /// Sends an order. An error means that the guardian has died.
+    pub async fn order(&mut self, order: &Order) -> io::Result<()> {
+        self.orders.write_all(&json_line(order)?).await
+    }
+
+    /// Waits for the end of the command, or for output if that is wanted. It is cancel safe. An
+    /// error means that the guardian has died.
+    pub async fn next(&mut self, wants_output: bool) -> io::Result<Event> {
+        loop {
+            let is_error = tokio::select! {
+                line = self.results.next_line() => return Event::from_result(line?),
+                _ = self.pipes[0].readable(), if wants_output => false,
+                _ = self.pipes[1].readable(), if wants_output => true,
+            };
+            match self.pipes[usize::from(is_error)].try_io(|| self.read(is_error)) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => (),
+                read => return read.map(Event::Output),
+            }
+        }
+    }
+
+    /// Returns the next piece of the output that a command has left after its end.
+    pub async fn remaining_output(&mut self) -> Option<Output> {
+        // Asks the pipes themselves, because the runtime may not have noticed the last output yet.
+        self.read(false).or_else(|_| self.read(true)).ok()
+    }
+
+    fn read(&self, is_error: bool) -> io::Result<Output> {
+        let mut data = Vec::with_capacity(PIPE_BYTES);
+        if rustix::io::read(&self.pipes[usize::from(is_error)], spare_capacity(&mut data))? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        data.shrink_to_fit();
+        Ok(Output { data, is_error })
+    }
+
+    /// Ends a guardian that has failed, and the processes that it has left behind.
+    pub async fn kill(mut self) {
+        let killing = tokio::task::spawn_blocking(move || {
+            let mut guardians = GUARDIANS.lock().expect("no holder panics");
+            guardians.retain(|&pid| pid != Pid::from_child(&self.child));
+            // It may have ended already.
+            let _ = self.child.kill();
+            let _ = self.child.wait();
+            // Fails without /proc, where this process adopts nothing.
+            let _ = end_orphans(&guardians);
+        });
+        killing.await.expect("it does not panic");
+    }
 }
 
-/// How a command ended. None of its processes runs any more.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ended {
-    /// The exit code, or 128 + N after signal N. As in a shell, it is 127 if there is no such
-    /// program and 126 if it cannot be run.
-    pub code: i32,
-    /// Why the guardian stopped it, if it did.
-    pub stopped: Option<Cause>,
-    /// Why it could not be started, if it was not.
-    pub failure: Option<String>,
-}
-
-/// Why a command was stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Cause {
-    /// [`Order::Stop`].
-    Order,
-    /// The time limit.
-    TimeLimit,
-    /// The lease was not renewed, or the process that gave the order is gone.
-    Lease,
+/// Lets all commands inherit a file, so that its lock lasts until the last of them has ended.
+pub fn share_lock(file: &fs::File) -> io::Result<()> {
+    Ok(fcntl_setfd(file, FdFlags::empty())?)
 }
 
 /// Milliseconds on a clock that never goes back, goes on while the machine sleeps, and is the same
@@ -99,17 +134,9 @@ pub fn clock_ms() -> u64 {
     now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000
 }
 
-/// The command line that starts a guardian, from a role that was started without arguments of its
-/// own.
-pub fn command() -> io::Result<Command> {
-    let mut command = Command::new(env::current_exe()?);
-    command.args(env::args_os().skip(1)).arg(ARGUMENT);
-    Ok(command)
-}
-
 /// Ends every child of this process except these, and what they have started. Only Linux makes a
 /// process the parent of the orphans among its descendants.
-pub fn end_orphans(except: &[Pid]) -> io::Result<()> {
+fn end_orphans(except: &[Pid]) -> io::Result<()> {
     let is_orphan = |stat: &str| {
         // The name of a program may contain anything, but no field after it contains a parenthesis.
         let fields: Vec<_> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
@@ -291,17 +318,9 @@ impl Current {
     /// Waits for one command after the other.
     fn serve(&self, mut results: UnixStream, commands: &Receiver<Started>) -> io::Result<()> {
         for (launch, child) in commands {
-            let (code, failure) = match child.and_then(|child| self.finish(child)) {
-                Ok(status) => (exit_code(status), None),
-                Err(error) => {
-                    let code = if error.kind() == ErrorKind::NotFound { 127 } else { 126 };
-                    (code, Some(describe(&launch, &error)))
-                }
-            };
+            let status = child.and_then(|child| self.finish(child));
             let State { stopped, .. } = std::mem::take(&mut *self.state());
-            let mut line = serde_json::to_vec(&Ended { code, stopped, failure })?;
-            line.push(b'\n');
-            results.write_all(&line)?;
+            results.write_all(&json_line(&launch.ended(status.map(exit_code), stopped))?)?;
         }
         Ok(())
     }
@@ -329,39 +348,14 @@ impl Current {
 fn start(launch: &Launch) -> io::Result<Child> {
     for (resource, limit) in [(Resource::Data, launch.memory), (Resource::Nproc, launch.processes)]
     {
-        // The command inherits the limit of this process, which itself needs little.
-        let mut limits = getrlimit(resource);
-        limits.current = limit.or(limits.maximum);
-        setrlimit(resource, limits)?;
+        let Some(limit) = limit else { continue };
+        // The command inherits the limit of this process, and cannot raise it.
+        let limit = Some(limit.min(getrlimit(resource).maximum.unwrap_or(u64::MAX)));
+        setrlimit(resource, Rlimit { current: limit, maximum: limit })?;
     }
-    let (program, arguments) = launch.arguments.split_first().ok_or(ErrorKind::NotFound)?;
-    let mut command = Command::new(program);
-    command.args(arguments).env_clear().envs(&launch.environment).process_group(0);
-    if let Some(directory) = &launch.directory {
-        command.current_dir(directory);
-    }
-    let has_input = !launch.input.is_empty();
-    command.stdin(if has_input { Stdio::piped() } else { Stdio::null() });
-    let mut child = command.spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        let input = launch.input.clone();
-        // It ends with the command at the latest. The command may leave the rest unread.
-        thread::Builder::new().spawn(move || stdin.write_all(input.as_bytes()))?;
-    }
-    Ok(child)
+    launch.spawn(|command, arguments| command.args(arguments).process_group(0))
 }
 
 fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default())
-}
-
-fn describe(launch: &Launch, error: &io::Error) -> String {
-    let program = launch.arguments.first().map_or("", |program| program);
-    match &launch.directory {
-        // The operating system does not tell which of the two is missing.
-        Some(directory) if !fs::exists(directory).unwrap_or(false) => {
-            format!("cannot enter the directory {directory}: {error}")
-        }
-        _ => format!("cannot run {program}: {error}"),
-    }
 }

@@ -1,0 +1,171 @@
+//! A small process between this one and a command that it runs. It ends the command with all
+//! processes that the command has started when this process dies, asks for it, or no longer renews
+//! the lease: also if this process is frozen.
+//!
+//! It is the same program, started with the argument `guardian`. Orders and results are one JSON
+//! object per line. Its standard output and error are those of the command.
+
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write as _};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use serde::{Deserialize, Serialize};
+
+#[cfg(unix)]
+pub use self::unix::*;
+#[cfg(windows)]
+pub use self::windows::*;
+
+/// The argument that makes a role's binary a guardian.
+pub(crate) const ARGUMENT: &str = "guardian";
+/// How often the deadlines of a running command are checked. The clock may jump forwards while the
+/// machine sleeps, so one long sleep is not enough.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The most bytes of a piece of output: what a pipe holds.
+pub const PIPE_BYTES: usize = 64 << 10;
+
+/// An order to the guardian.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Order {
+    /// Run a command. The guardian answers with [`Ended`].
+    Run(Launch),
+    /// The command may run until this time of [`clock_ms`].
+    Renew(u64),
+    /// Stop the command.
+    Stop,
+}
+
+/// A command to run. Its limits of memory and processes also hold for later commands of the
+/// guardian.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Launch {
+    /// The program and its arguments.
+    pub arguments: Vec<String>,
+    /// All environment variables.
+    pub environment: BTreeMap<String, String>,
+    /// The working directory, if it is not that of the guardian.
+    pub directory: Option<String>,
+    /// What the command reads from its standard input.
+    pub input: String,
+    /// The command may run until this time of [`clock_ms`].
+    pub lease_end: u64,
+    /// The command is stopped after this time, in milliseconds.
+    pub time_limit_ms: Option<u64>,
+    /// Time between SIGTERM and SIGKILL, in milliseconds. Windows ends a command at once.
+    pub grace_ms: u64,
+    /// The most memory of each process, in bytes.
+    pub memory: Option<u64>,
+    /// The most processes of this user.
+    pub processes: Option<u64>,
+}
+
+/// How a command ended. None of its processes runs any more.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ended {
+    /// The exit code, or 128 + N after signal N. As in a shell, it is 127 if there is no such
+    /// program and 126 if it cannot be run.
+    pub code: i32,
+    /// Why the guardian stopped it, if it did.
+    pub stopped: Option<Cause>,
+    /// Why it could not be started, if it was not.
+    pub failure: Option<String>,
+}
+
+/// Why a command was stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// [`Order::Stop`].
+    Order,
+    /// The time limit.
+    TimeLimit,
+    /// The lease was not renewed, or the process that gave the order is gone.
+    Lease,
+}
+
+/// A piece of a command's output.
+#[derive(Debug)]
+pub struct Output {
+    /// At most [`PIPE_BYTES`] bytes.
+    pub data: Vec<u8>,
+    /// Whether it was written to standard error.
+    pub is_error: bool,
+}
+
+/// News of a running command.
+#[derive(Debug)]
+pub enum Event {
+    /// It has written something.
+    Output(Output),
+    /// It has ended. [`Guardian::remaining_output`] returns the rest of its output.
+    Ended(Ended),
+}
+
+impl Event {
+    /// Parses the guardian's result. There is no line if the guardian has died.
+    fn from_result(line: Option<String>) -> io::Result<Self> {
+        Ok(Self::Ended(serde_json::from_str(&line.ok_or(ErrorKind::UnexpectedEof)?)?))
+    }
+}
+
+impl Launch {
+    /// Starts the command. `prepare` adds its arguments, and the options of the operating system.
+    fn spawn(
+        &self,
+        prepare: impl for<'a> FnOnce(&'a mut Command, &[String]) -> &'a mut Command,
+    ) -> io::Result<Child> {
+        let (program, arguments) = self.arguments.split_first().ok_or(ErrorKind::NotFound)?;
+        let mut command = Command::new(program);
+        prepare(&mut command, arguments).env_clear().envs(&self.environment);
+        if let Some(directory) = &self.directory {
+            command.current_dir(directory);
+        }
+        command.stdin(if self.input.is_empty() { Stdio::null() } else { Stdio::piped() });
+        let mut child = command.spawn()?;
+        if let Some(mut stdin) = child.stdin.take() {
+            let input = self.input.clone();
+            // It ends with the command at the latest. The command may leave the rest unread.
+            thread::Builder::new().spawn(move || stdin.write_all(input.as_bytes()))?;
+        }
+        Ok(child)
+    }
+
+    /// The result of the command, from its exit code or the reason why it did not start.
+    fn ended(&self, code: io::Result<i32>, stopped: Option<Cause>) -> Ended {
+        let error = match code {
+            Ok(code) => return Ended { code, stopped, failure: None },
+            Err(error) => error,
+        };
+        let program = self.arguments.first().map_or("", |program| program);
+        let failure = match &self.directory {
+            // The operating system does not tell which of the two is missing.
+            Some(directory) if !fs::exists(directory).unwrap_or(false) => {
+                format!("cannot enter the directory {directory}: {error}")
+            }
+            _ => format!("cannot run {program}: {error}"),
+        };
+        let code = if error.kind() == ErrorKind::NotFound { 127 } else { 126 };
+        Ended { code, stopped, failure: Some(failure) }
+    }
+}
+
+/// The command line that starts a guardian, from a role that was started without arguments of its
+/// own.
+fn command(program: PathBuf) -> Command {
+    let mut command = Command::new(program);
+    command.args(env::args_os().skip(1)).arg(ARGUMENT).env_clear();
+    command
+}
+
+fn json_line(message: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(message)?;
+    line.push(b'\n');
+    Ok(line)
+}

@@ -1,0 +1,197 @@
+//! The guardian on Windows. It runs a single command, in a job object that it joins first, so that
+//! no process can start outside the job. Windows ends all processes of the job when the guardian
+//! ends in any way. Orders arrive on its standard input, and the result leaves by a named pipe.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Write as _};
+use std::os::windows::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, ExitCode, ExitStatus, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::{env, thread};
+
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines,
+};
+use tokio::net::windows::named_pipe::{NamedPipeServer, ServerOptions};
+use tokio::process::{Child, ChildStdin};
+
+use super::{CHECK_INTERVAL, Cause, Ended, Event, Launch, Order, Output, PIPE_BYTES, json_line};
+use crate::platform::windows::{
+    detach_from_terminal, end_children_with_this_process, join_new_job,
+};
+use crate::seed::secret;
+use crate::settings::Environment;
+
+/// The shell for command lines.
+pub const SHELL: &str = "cmd.exe";
+/// The variables that commands inherit.
+pub const INHERITED: &[&str] =
+    &["COMSPEC", "PATH", "PATHEXT", "SYSTEMROOT", "TEMP", "TMP", "USERNAME", "USERPROFILE"];
+/// Whether [`Launch::memory`] and [`Launch::processes`] are enforced.
+pub const HAS_LIMITS: bool = false;
+/// The variable with the name of the pipe for the result.
+const RESULT_PIPE: &str = "GUARDIAN_RESULT_PIPE";
+/// The exit code of a stopped command, as after SIGKILL on Linux.
+const KILLED: i32 = 137;
+
+/// A guardian, as its parent uses it.
+#[derive(Debug)]
+pub struct Guardian {
+    child: Child,
+    orders: ChildStdin,
+    result: Lines<BufReader<NamedPipeServer>>,
+}
+
+impl Guardian {
+    /// Whether a guardian can run another command after the first.
+    pub const IS_REUSABLE: bool = false;
+
+    /// Starts a guardian.
+    pub fn start() -> io::Result<Self> {
+        let name = format!(r"\\.\pipe\ensemble-guardian-{}", secret());
+        let pipe = ServerOptions::new().first_pipe_instance(true).create(&name)?;
+        let mut command = super::command(env::current_exe()?);
+        command.env(RESULT_PIPE, name);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        detach_from_terminal(&mut command);
+        let mut child = tokio::process::Command::from(command).spawn()?;
+        let orders = child.stdin.take().expect("it is piped");
+        Ok(Self { child, orders, result: BufReader::new(pipe).lines() })
+    }
+
+    /// Sends an order. An error means that the guardian has died.
+    pub async fn order(&mut self, order: &Order) -> io::Result<()> {
+        if let Order::Run(_) = order {
+            tokio::select! {
+                connected = self.result.get_ref().get_ref().connect() => connected?,
+                _ = self.child.wait() => return Err(ErrorKind::UnexpectedEof.into()),
+            }
+        }
+        // The guardian may have just ended with its command. `next` notices if it has died instead.
+        let _ = self.orders.write_all(&json_line(order)?).await;
+        Ok(())
+    }
+
+    /// Waits for the end of the command, or for output if that is wanted. It is cancel safe. An
+    /// error means that the guardian has died.
+    pub async fn next(&mut self, wants_output: bool) -> io::Result<Event> {
+        tokio::select! {
+            line = self.result.next_line() => Event::from_result(line?),
+            Some(output) = read_either(&mut self.child), if wants_output => Ok(Event::Output(output)),
+        }
+    }
+
+    /// Returns the next piece of the output that a command has left after its end. The pipes close
+    /// when the guardian has ended with its job.
+    pub async fn remaining_output(&mut self) -> Option<Output> {
+        read_either(&mut self.child).await
+    }
+
+    /// Ends a guardian that has failed, and the processes that it has left behind.
+    pub async fn kill(mut self) {
+        // It may have ended already.
+        let _ = self.child.kill().await;
+    }
+}
+
+/// Returns `None` when standard output and error are both closed.
+async fn read_either(child: &mut Child) -> Option<Output> {
+    tokio::select! {
+        Some(data) = read(&mut child.stdout) => Some(Output { data, is_error: false }),
+        Some(data) = read(&mut child.stderr) => Some(Output { data, is_error: true }),
+        else => None,
+    }
+}
+
+async fn read(pipe: &mut Option<impl AsyncRead + Unpin>) -> Option<Vec<u8>> {
+    let mut data = Vec::with_capacity(PIPE_BYTES);
+    let count = pipe.as_mut()?.read_buf(&mut data).await.ok()?;
+    data.shrink_to_fit();
+    (count > 0).then_some(data)
+}
+
+/// Does nothing: after [`adopt_orphans`], no command outlives this process and its locks.
+pub fn share_lock(_: &File) -> io::Result<()> {
+    Ok(())
+}
+
+/// Milliseconds on a clock that never goes back, goes on while the machine sleeps, and is the same
+/// for all processes.
+pub fn clock_ms() -> u64 {
+    winsafe::GetTickCount64()
+}
+
+/// Lets all descendants of this process end with it.
+pub fn adopt_orphans() {
+    end_children_with_this_process();
+}
+
+/// Does nothing: here a command can read the memory of all processes of its user.
+pub fn hide_from_children() {}
+
+/// The guardian waits for these.
+enum Input {
+    Order(Order),
+    Exit(io::Result<ExitStatus>),
+}
+
+/// The `main` of a guardian.
+pub(crate) fn run() -> ExitCode {
+    // Only the parent could read the reason, and it is gone or sees the pipe close.
+    serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn serve() -> io::Result<()> {
+    let environment = Environment::of_process();
+    let pipe = environment.get(RESULT_PIPE).ok_or(ErrorKind::NotFound)?;
+    let mut result = File::options().write(true).open(pipe)?;
+    let (orders, inputs) = sync_channel(1);
+    let exit = orders.clone();
+    thread::Builder::new().spawn(move || {
+        let lines = io::stdin().lines().map_while(|line| serde_json::from_str(&line.ok()?).ok());
+        // The lease ends when the parent is gone.
+        lines.chain([Order::Renew(0)]).all(|order| orders.send(Input::Order(order)).is_ok())
+    })?;
+    let Ok(Input::Order(Order::Run(launch))) = inputs.recv() else { return Ok(()) };
+    let child = join_new_job().and_then(|()| launch.spawn(add_arguments));
+    thread::Builder::new()
+        .spawn(move || exit.send(Input::Exit(child.and_then(|mut child| child.wait()))).is_ok())?;
+    result.write_all(&json_line(&supervise(&launch, &inputs))?)
+}
+
+/// Returns when the command has ended, or must end.
+fn supervise(launch: &Launch, inputs: &Receiver<Input>) -> Ended {
+    let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms().saturating_add(limit));
+    let mut lease_end = launch.lease_end;
+    let cause = loop {
+        if lease_end <= clock_ms() {
+            break Cause::Lease;
+        }
+        if time_limit_end.is_some_and(|end| end <= clock_ms()) {
+            break Cause::TimeLimit;
+        }
+        match inputs.recv_timeout(CHECK_INTERVAL) {
+            Ok(Input::Exit(status)) => {
+                return launch.ended(status.map(|status| status.code().unwrap_or(KILLED)), None);
+            }
+            Ok(Input::Order(Order::Stop)) => break Cause::Order,
+            // The lease may have ended while the machine slept.
+            Ok(Input::Order(Order::Renew(end))) if clock_ms() < lease_end => lease_end = end,
+            Ok(Input::Order(_)) | Err(RecvTimeoutError::Timeout) => (),
+            Err(RecvTimeoutError::Disconnected) => break Cause::Lease,
+        }
+    };
+    launch.ended(Ok(KILLED), Some(cause))
+}
+
+/// Other shells take a command line after `-c`. `cmd.exe` has its own option and rules for quotes.
+fn add_arguments<'a>(command: &'a mut Command, arguments: &[String]) -> &'a mut Command {
+    let name = Path::new(command.get_program()).file_stem().unwrap_or_default();
+    match arguments {
+        [option, line] if option == "-c" && name.eq_ignore_ascii_case("cmd") => {
+            command.raw_arg(format!("/D /S /C \"{line}\""))
+        }
+        _ => command.args(arguments),
+    }
+}
