@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,9 @@ use crate::{embedded, preflight};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const COMPOSE: &str = "compose.yaml";
+const PORTS: Range<u16> = 22_000..32_000;
+/// The number of ports for one proof.
+const BLOCK: u16 = 200;
 
 /// The folders with the data of each service.
 pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
@@ -39,7 +43,8 @@ pub(super) async fn with_topology<T>(
     context: &Context,
     work: impl AsyncFnOnce(&Context, Volumes) -> Result<T>,
 ) -> Result<T> {
-    let context = prepare(home, context)?;
+    let (_claim, ports) = claim_ports()?;
+    let context = prepare(home, context, ports)?;
     let (topology, folder) = (context.topology()?, context.folder()?);
     let selection = Selection { profiles: vec![system.to_owned()], ..Selection::default() };
     let mut plan = topology.plan(&selection, &context.environment)?;
@@ -77,12 +82,12 @@ pub(super) async fn with_topology<T>(
     Ok(result)
 }
 
-/// Writes the topology to an empty folder, and chooses free ports for it.
-fn prepare(home: &Path, context: &Context) -> Result<Context> {
+/// Writes the topology to an empty folder, and gives it these ports.
+fn prepare(home: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> Result<Context> {
     let (file, palette) = (Some(home.join(COMPOSE)), context.palette);
     let mut environment = context.environment.clone();
     let compose = embedded::text(COMPOSE).unwrap_or_default();
-    for (variable, port) in port_variables(compose).into_iter().zip(free_ports()) {
+    for (variable, port) in port_variables(compose).into_iter().zip(ports) {
         environment.set(variable, port.to_string());
     }
     environment.set("CHASSIS_FAULTS", "on".to_owned());
@@ -112,11 +117,14 @@ fn port_variables(compose: &str) -> BTreeSet<&str> {
     published.filter_map(|rest| rest.split(":-").next()).collect()
 }
 
-/// Returns free ports below the range that outgoing connections use.
-fn free_ports() -> impl Iterator<Item = u16> {
-    let start = u16::try_from(std::process::id() % 100).unwrap_or_default() * 100;
-    let ports = (0..10_000).map(move |offset| 22_000 + (start + offset) % 10_000);
-    ports.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+/// Returns the free ports of a block below the range that outgoing connections use. The listener on
+/// its first port keeps other proofs away from the block.
+fn claim_ports() -> Result<(TcpListener, impl Iterator<Item = u16>)> {
+    let listen = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
+    let claimed = PORTS.step_by(BLOCK.into()).find_map(|first| Some((listen(first)?, first)));
+    let (claim, first) =
+        claimed.with_context(|| format!("the ports {PORTS:?} are in use; stop other proofs"))?;
+    Ok((claim, (first + 1..first + BLOCK).filter(move |port| listen(*port).is_some())))
 }
 
 /// The processes of a running topology.
@@ -212,7 +220,10 @@ mod tests {
         for expected in ["CONSOLE_PORT", "RAFT_5_PORT", "BROKER_CLIENT_INPUTS"] {
             assert!(variables.contains(expected), "{variables:?}");
         }
-        let ports: BTreeSet<_> = free_ports().take(variables.len()).collect();
+        let ((_claim, ports), (_other_claim, mut others)) =
+            (claim_ports().unwrap(), claim_ports().unwrap());
+        let ports: BTreeSet<_> = ports.take(variables.len()).collect();
+        assert!(others.all(|port| !ports.contains(&port)), "two proofs share a port");
         assert_eq!(ports.len(), variables.len());
     }
 }
