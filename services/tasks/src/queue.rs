@@ -14,6 +14,7 @@ mod tests;
 #[path = "../tests/processes/postgres.rs"]
 mod postgres;
 
+use std::cmp::Reverse;
 use std::fmt::{self, Display};
 
 use chassis::status::{FieldError, wrong};
@@ -27,7 +28,7 @@ pub(crate) use self::submission::NewTask;
 use crate::task::{Filter, Run, Spec, now_ms};
 
 /// The most tasks that one transaction cancels, retries or deletes.
-pub(crate) const BULK_LIMIT: usize = 500;
+const BULK_LIMIT: usize = 500;
 /// A task is quick if it ends this soon after it was given to a worker: see `master/dispatch.rs`.
 pub(crate) const QUICK_MS: i64 = 150;
 
@@ -85,6 +86,14 @@ pub(crate) enum Effect {
     Drain(String, bool),
     /// A task may be ready to run.
     Ready,
+}
+
+/// A change of all tasks that match a filter.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Action {
+    Cancel,
+    /// Queues ended tasks again. Without ids in the filter, only those that did not succeed.
+    Retry,
 }
 
 /// A transaction.
@@ -147,6 +156,29 @@ impl<'c> Transaction<'c> {
         );
         let rows = rows.fetch_all(&mut *self.connection).await?;
         Ok(rows.iter().map(|row| (row.get(0), row.get::<i64, _>(1) as usize)).collect())
+    }
+
+    /// Orders the result of [`Self::ready_targets`] by the priority and age of the tasks. A target
+    /// appears several times if tasks of other targets come between its own.
+    pub(crate) async fn by_priority(
+        &mut self,
+        targets: Vec<(String, usize)>,
+    ) -> Result<Vec<(String, usize)>> {
+        if targets.len() < 2 {
+            return Ok(targets);
+        }
+        let mut tasks = Vec::<(Reverse<i64>, i64, &String)>::new();
+        for (target, ready) in &targets {
+            let first = "SELECT priority, id FROM tasks
+                         WHERE state = 1 AND target = CAST($1 AS TEXT)
+                         ORDER BY priority DESC, id LIMIT +$2";
+            let first = sql!(first, &**target, *ready as i64);
+            let first = first.fetch_all(&mut *self.connection).await?;
+            tasks.extend(first.iter().map(|row| (Reverse(row.get(0)), row.get(1), target)));
+        }
+        tasks.sort_unstable();
+        let groups = tasks.chunk_by(|one, next| one.2 == next.2);
+        Ok(groups.map(|group| (group[0].2.clone(), group.len())).collect())
     }
 
     /// Gives up to `limit` tasks with this target to a worker, if its lease has not ended. With
@@ -222,7 +254,7 @@ impl<'c> Transaction<'c> {
                      RETURNING id, is_awaited, parent, pending, is_cancelled";
         let row = sql!(count, parent).fetch_optional(&mut *self.connection).await?;
         let Some(row) = row.filter(|row| row.get::<i64, _>(3) == 0) else { return Ok(None) };
-        let failed = "SELECT count(*) FROM tasks WHERE parent = $1 AND state <> 3";
+        let failed = "SELECT count(*) FROM tasks WHERE parent = $1 AND parent <> 0 AND state <> 3";
         let failed: i64 = sql!(failed, parent).fetch_one(&mut *self.connection).await?.get(0);
         let (state, reason) = match failed {
             0 => (3, String::new()),
@@ -241,21 +273,39 @@ impl<'c> Transaction<'c> {
                       WHERE id = $1 AND (state = 0 OR state = 1) RETURNING id, is_awaited, parent";
         let cancelled = sql!(cancel, id, self.now, reason);
         let cancelled = cancelled.fetch_optional(&mut *self.connection).await?;
-        if cancelled.is_some() {
-            let waits = sql!("DELETE FROM awaits WHERE task = $1", id);
-            waits.execute(&mut *self.connection).await?;
+        let Some(cancelled) = cancelled else { return Ok(None) };
+        let waits = sql!("DELETE FROM awaits WHERE task = $1 RETURNING awaited, any_end", id);
+        for row in waits.fetch_all(&mut *self.connection).await? {
+            if row.get::<i64, _>(1) != 0 {
+                self.skip_scheduled(id, row.get(0)).await?;
+            }
         }
-        Ok(cancelled.map(|row| Settled::new(&row, 5)))
+        Ok(Some(Settled::new(&cancelled, 5)))
     }
 
-    /// Cancels tasks, [`BULK_LIMIT`] at most. Returns their number.
-    pub(crate) async fn cancel(&mut self, filter: &Filter) -> Result<usize> {
-        let selection = Selection::of(filter)?.with("state < 3 AND is_cancelled = 0");
-        let ids = selection.ids(self, "id").await?;
+    /// Changes the next [`BULK_LIMIT`] tasks with an id above `after`. Returns the number of
+    /// changed tasks, and the next `after` if there may be more.
+    pub(crate) async fn change_page(
+        &mut self,
+        action: Action,
+        filter: &Filter,
+        after: i64,
+    ) -> Result<(u64, Option<i64>)> {
+        let condition = match action {
+            Action::Cancel => "state < 3 AND is_cancelled = 0",
+            // A part belongs to its task: alone it runs only on request.
+            Action::Retry if filter.ids.is_empty() => "(state = 4 OR state = 5) AND parent = 0",
+            Action::Retry => "state > 2",
+        };
+        let ids = Selection::of(filter)?.with(condition).ids(self, after).await?;
+        let mut count = 0;
         for &id in &ids {
-            self.cancel_one(id).await?;
+            count += match action {
+                Action::Cancel => self.cancel_one(id).await.map(|()| 1)?,
+                Action::Retry => u64::from(self.retry_one(id).await?),
+            };
         }
-        Ok(ids.len())
+        Ok((count, ids.get(BULK_LIMIT - 1).copied()))
     }
 
     pub(super) async fn cancel_one(&mut self, id: i64) -> Result<()> {
@@ -272,52 +322,61 @@ impl<'c> Transaction<'c> {
             self.effects.push(Effect::Stop(session, run));
             return Ok(());
         }
-        let parts = sql!("SELECT id FROM tasks WHERE parent = $1 AND state < 3", id);
+        let parts =
+            sql!("SELECT id FROM tasks WHERE parent = $1 AND parent <> 0 AND state < 3", id);
         for part in parts.fetch_all(&mut *self.connection).await? {
             Box::pin(self.cancel_one(part.get(0))).await?;
         }
         Ok(())
     }
 
-    /// Queues ended tasks again, [`BULK_LIMIT`] at most. Without ids in the filter, only those that
-    /// did not succeed. Returns their number.
-    pub(crate) async fn retry(&mut self, filter: &Filter) -> Result<usize> {
-        let ended = if filter.ids.is_empty() { "(state = 4 OR state = 5)" } else { "state > 2" };
-        // A part belongs to its task: alone it runs only on request.
-        let parts = if filter.ids.is_empty() { " AND parent = 0" } else { "" };
-        let selection = Selection::of(filter)?.with(&format!("{ended}{parts}"));
-        let ids = selection.ids(self, "id").await?;
-        let mut count = 0;
-        for &id in &ids {
-            count += usize::from(self.retry_one(id).await?);
+    /// Returns false if the task is queued again already, or waits for one that did not succeed.
+    async fn retry_one(&mut self, id: i64) -> Result<bool> {
+        let lock = "UPDATE tasks SET pending = 0 WHERE id = $1 AND state > 2
+                    RETURNING id, target, parent, spec";
+        let row = sql!(lock, id).fetch_optional(&mut *self.connection).await?;
+        let Some(row) = row else { return Ok(false) };
+        let spec = parse_spec(&row.get::<String, _>(3))?;
+        if let parent @ 1.. = row.get::<i64, _>(2) {
+            return self.retry_parts(parent, &[row]).await.map(|()| true);
         }
-        Ok(count)
+        let Ok(awaited) = self.await_all(&spec.after).await else { return Ok(false) };
+        let failed = "SELECT id, target FROM tasks WHERE parent = $1 AND parent <> 0 AND state > 3";
+        let failed = sql!(failed, id).fetch_all(&mut *self.connection).await?;
+        match failed.is_empty() {
+            true => self.reset(id, &awaited).await?,
+            false => self.retry_parts(id, &failed).await?,
+        }
+        Ok(true)
     }
 
-    /// Returns false if the task waits for one that did not succeed.
-    async fn retry_one(&mut self, id: i64) -> Result<bool> {
-        let row = sql!("SELECT spec, target FROM tasks WHERE id = $1", id);
-        let row = row.fetch_one(&mut *self.connection).await?;
-        let spec = parse_spec(&row.get::<String, _>(0))?;
-        let Ok(awaited) = self.await_all(&spec.after).await else { return Ok(false) };
-        self.archive_attempt(id, None).await?;
-        let mut parts = 0;
-        if row.get::<String, _>(1) == "*" {
-            let again = sql!("SELECT id FROM tasks WHERE parent = $1 AND state > 3", id);
-            for part in again.fetch_all(&mut *self.connection).await? {
-                parts += i64::from(Box::pin(self.retry_one(part.get(0))).await?);
+    /// Queues ended parts again, from rows of `id, target`. Their task runs until they have ended.
+    async fn retry_parts(&mut self, parent: i64, parts: &[AnyRow]) -> Result<()> {
+        let resume = "UPDATE tasks SET state = 2, is_cancelled = 0, finished_at = 0, reason = '',
+                          pending = $2 + CASE WHEN state = 2 THEN pending ELSE 0 END
+                      WHERE id = $1 AND state >= 2";
+        sql!(resume, parent, parts.len() as i64).execute(&mut *self.connection).await?;
+        self.effects.push(Effect::Changed(parent));
+        for part in parts {
+            self.reset(part.get(0), &[]).await?;
+            if let Some((_, worker)) = part.get::<String, _>(1).split_once('=') {
+                self.give_up_parts(worker).await?;
             }
         }
-        let pending = parts + awaited.len() as i64;
-        let state = if parts > 0 { 2 } else { i64::from(awaited.is_empty()) };
-        let retry = "UPDATE tasks SET state = $2, pending = $3, run_at = $4, failures = 0,
+        Ok(())
+    }
+
+    /// Queues an ended task again. Its failures and lost workers no longer count.
+    async fn reset(&mut self, id: i64, awaited: &[i64]) -> Result<()> {
+        self.archive_attempt(id, None).await?;
+        let (state, pending) = (i64::from(awaited.is_empty()), awaited.len() as i64);
+        let reset = "UPDATE tasks SET state = $2, pending = $3, run_at = $4, failures = 0,
                          is_cancelled = 0, session = '', finished_at = 0, reason = '',
-                         exit_code = -1
+                         exit_code = -1, attempts_before_retry = attempt
                      WHERE id = $1";
-        sql!(retry, id, state, pending, self.now).execute(&mut *self.connection).await?;
-        self.add_awaits(id, &awaited, false).await?;
+        sql!(reset, id, state, pending, self.now).execute(&mut *self.connection).await?;
         self.effects.extend([Effect::Changed(id), Effect::Ready]);
-        Ok(true)
+        self.add_awaits(id, awaited, false).await
     }
 
     /// Marks tasks as awaited. Returns those that have not ended yet.

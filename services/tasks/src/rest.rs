@@ -14,6 +14,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post, put};
 use chassis::Shutdown;
 use chassis::channel::is_loopback;
+use serde_json::json;
 use utoipa::OpenApi;
 
 use self::problem::Problem;
@@ -67,16 +68,26 @@ pub(crate) fn routes(master: Master, access: Arc<Access>, shutdown: Shutdown) ->
         .route("/workers/{name}/resume", post(handlers::resume))
         .route("/schedules", get(handlers::schedules))
         .route("/schedules/{name}", put(handlers::put_schedule).delete(handlers::remove_schedule))
-        .route("/openapi.json", get(async || axum_json(&Description::openapi())))
+        .route("/openapi.json", get(async || describe()))
         .fallback(async || {
             Problem::new(StatusCode::NOT_FOUND, "see /openapi.json for what there is")
         })
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "see /openapi.json for what there is")
         })
+        .layer(middleware::map_response(problem::from_rejection))
         .layer(DefaultBodyLimit::max(2 * SPEC_LIMIT))
         .layer(middleware::from_fn_with_state(api.clone(), guard))
         .with_state(api)
+}
+
+fn describe() -> Response {
+    let mut description = json!(Description::openapi());
+    let bearer = json!({ "type": "http", "scheme": "bearer" });
+    description["components"]["securitySchemes"]["token"] = bearer;
+    // A master on loopback may have no token.
+    description["security"] = json!([{ "token": [] }, {}]);
+    axum_json(&description)
 }
 
 fn axum_json(value: &impl serde::Serialize) -> Response {

@@ -21,8 +21,8 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::access::Access;
 use crate::client::wire;
-use crate::master::{Change, Event, Master};
-use crate::queue::{BULK_LIMIT, Error};
+use crate::master::{Event, Master};
+use crate::queue::{Action, Error};
 use crate::task::{Filter, SPEC_LIMIT};
 
 /// The most bytes of a message.
@@ -77,25 +77,29 @@ impl Service {
 impl Master {
     /// Cancels or retries everything that matches a filter, one transaction after the other.
     /// Returns the number of tasks.
-    pub(crate) async fn change_all(
-        &self,
-        filter: Filter,
-        change: Change<Filter, usize>,
-    ) -> Result<u64, Error> {
+    pub(crate) async fn change_all(&self, filter: Filter, action: Action) -> Result<u64, Error> {
         if filter == Filter::default() {
             // It selects everything, which is rarely meant.
             let reason =
                 "it is empty: name ids, a state, labels, a worker, a schedule or a command";
             return Err(Error::Invalid("filter".into(), reason.into()));
         }
-        let mut total = 0;
-        loop {
-            let count = self.change(filter.clone(), change).await?;
-            total += count as u64;
-            if count < BULK_LIMIT {
-                return Ok(total);
+        let (mut total, mut cursor) = (0, Some(0));
+        while let Some(after) = cursor {
+            let page = self
+                .change((action, filter.clone(), after), |txn, (action, filter, after)| {
+                    Box::pin(txn.change_page(*action, filter, *after))
+                });
+            let (count, next) = page.await?;
+            (total, cursor) = (total + count, next);
+        }
+        if total == 0 {
+            // Fails for an unknown id.
+            for id in filter.ids {
+                self.reader().task(id).await?;
             }
         }
+        Ok(total)
     }
 
     /// The output of a task as a stream: see [`Master::follow`]. A wrong id is an error of this
@@ -170,13 +174,13 @@ impl TaskService for Service {
 
     async fn cancel(&self, request: Request<pb::CancelRequest>) -> Answer<pb::CancelResponse> {
         let filter = wire::read_filter(request.into_inner().filter)?;
-        let count = self.master.change_all(filter, |txn, it| Box::pin(txn.cancel(it))).await?;
+        let count = self.master.change_all(filter, Action::Cancel).await?;
         Ok(Response::new(pb::CancelResponse { count }))
     }
 
     async fn retry(&self, request: Request<pb::RetryRequest>) -> Answer<pb::RetryResponse> {
         let filter = wire::read_filter(request.into_inner().filter)?;
-        let count = self.master.change_all(filter, |txn, it| Box::pin(txn.retry(it))).await?;
+        let count = self.master.change_all(filter, Action::Retry).await?;
         Ok(Response::new(pb::RetryResponse { count }))
     }
 

@@ -140,6 +140,9 @@ impl Spec {
                 return Err(wrong("cmd", reason));
             }
         }
+        if self.key.contains('\0') {
+            return Err(wrong("key", "it must not contain a zero byte"));
+        }
         if let Some(name) = self.env.keys().find(|name| name.is_empty() || name.contains('=')) {
             return Err(wrong("env", format!("`{name}` cannot be the name of a variable")));
         }
@@ -397,6 +400,7 @@ mod tests {
             (r#"{"comand":"true"}"#, "unknown field `comand`"),
             (r#"{"cmd":"true","argv":["true"]}"#, "argv: give this or `cmd`"),
             (r#"{"cmd":"a\u0000b"}"#, "zero byte"),
+            (r#"{"cmd":"true","key":"\u0000"}"#, "key: "),
             (r#"{"cmd":"true","env":{"A=B":"c"}}"#, "env: `A=B`"),
             (r#"{"cmd":"true","labels":{"a":"b,c"}}"#, "labels: `b,c`"),
             (r#"{"cmd":"true","target":{"labels":{}}}"#, "target: no labels"),

@@ -165,6 +165,10 @@ impl Sessions {
             txn.start_on_all_workers().await?;
             targets = txn.ready_targets(free).await?;
         }
+        targets.retain(|(target, _)| {
+            self.connected.values().any(|it| it.free(true) > 0 && it.accepts(target))
+        });
+        let mut targets = txn.by_priority(targets).await?;
         let mut assignments = Vec::new();
         for ahead in [false, true] {
             for (target, ready) in &mut targets {

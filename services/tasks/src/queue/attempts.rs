@@ -54,22 +54,24 @@ impl Transaction<'_> {
             // A single master remembers heartbeats itself, so that leases survive a full disk.
             false => "SELECT is_draining FROM workers WHERE session = $1",
         };
-        let known = sql!(renew, session).fetch_optional(&mut *self.connection).await?;
+        let mut known = sql!(renew, session).fetch_optional(&mut *self.connection).await?;
         let has_ended = heartbeat.ended_sessions.contains(&heartbeat.session);
         let is_new = known.is_none() && heartbeat.number <= 1 && !has_ended;
         if is_new {
             let labels = serde_json::to_string(&heartbeat.labels).expect("texts serialize");
-            let add = "INSERT INTO workers VALUES ($1, $2, $3, $4, 1, 0)";
+            let add = "INSERT INTO workers
+                       VALUES ($1, $2, $3, $4, 1, (SELECT count(*) FROM drains WHERE worker = $2))
+                       RETURNING is_draining";
             let slots = i64::from(heartbeat.slots);
             let add = sql!(add, session, &*heartbeat.worker, labels, slots);
-            add.execute(&mut *self.connection).await?;
+            known = add.fetch_optional(&mut *self.connection).await?;
             self.effects.push(Effect::Ready);
         }
         // What waits for a worker of this name goes on waiting if there is a new session.
         for session in &heartbeat.ended_sessions {
             self.lose(session, "its worker stopped").await?;
         }
-        if has_ended || (known.is_none() && !is_new) {
+        if has_ended || known.is_none() {
             return Ok(None);
         }
         let is_draining = known.is_some_and(|row| row.get::<i64, _>(0) != 0);
@@ -214,7 +216,8 @@ impl Transaction<'_> {
     async fn requeue(&mut self, session: &str, run: Run, reason: &str) -> Result<()> {
         let lock = "UPDATE tasks SET session = ''
                     WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
-                    RETURNING id, is_awaited, parent, attempt - failures, is_cancelled";
+                    RETURNING id, is_awaited, parent, attempt - attempts_before_retry - failures,
+                        is_cancelled";
         let lost = sql!(lock, run.task, i64::from(run.attempt), session);
         let Some(row) = lost.fetch_optional(&mut *self.connection).await? else { return Ok(()) };
         self.effects.push(Effect::Free(session.to_owned(), false));

@@ -56,8 +56,10 @@ impl Selection {
             // Either is there. `replace` respects case in both databases, unlike `LIKE`.
             let command = r#"coalesce(value ->> 'cmd', replace(value ->> 'argv', '","', ' '))"#;
             let text = selection.value(filter.command.clone());
+            // PostgreSQL rejects JSON with a zero byte, which `input` may contain.
+            let spec = r"replace(spec, '\u0000', '\u0001')";
             selection.conditions.push(format!(
-                "EXISTS (SELECT 1 FROM json_each('[' || spec || ']')
+                "EXISTS (SELECT 1 FROM json_each('[' || {spec} || ']')
                          WHERE replace({command}, {text}, '') <> {command})"
             ));
         }
@@ -105,12 +107,11 @@ impl Selection {
         Ok(self.query(columns, order, limit).fetch_all(connection).await?)
     }
 
-    /// The ids of some selected tasks.
-    pub(super) async fn ids(self, txn: &mut Transaction<'_>, column: &str) -> Result<Vec<i64>> {
-        let query = self.query(column, "", BULK_LIMIT);
-        let mut ids: Vec<i64> =
-            query.fetch_all(&mut *txn.connection).await?.iter().map(|row| row.get(0)).collect();
-        ids.sort_unstable();
-        Ok(ids)
+    /// The first ids of selected tasks above `after`.
+    pub(super) async fn ids(mut self, txn: &mut Transaction<'_>, after: i64) -> Result<Vec<i64>> {
+        let (id, after) = (if self.is_narrow { "+id" } else { "id" }, self.value(after));
+        self.conditions.push(format!("{id} > {after}"));
+        let query = self.query("id", &format!("ORDER BY {id}"), BULK_LIMIT);
+        Ok(query.fetch_all(&mut *txn.connection).await?.iter().map(|row| row.get(0)).collect())
     }
 }

@@ -22,6 +22,7 @@ impl Transaction<'_> {
     /// Adds or replaces a schedule. Returns it with its next time.
     pub(crate) async fn put_schedule(&mut self, schedule: &Schedule) -> Result<Schedule> {
         let next_at = schedule.next_after(self.time())?;
+        NewTask::new(schedule.spec.clone())?;
         let schedule = Schedule { next_at: None, last: None, ..schedule.clone() };
         let definition = serde_json::to_string(&schedule).expect("texts and numbers serialize");
         let put = "INSERT INTO schedules (name, definition, next_at, last) VALUES ($1, $2, $3, 0)
@@ -64,19 +65,37 @@ impl Transaction<'_> {
 
     async fn run_schedule(&mut self, schedule: &Schedule) -> Result<()> {
         let last = schedule.last.unwrap_or_default();
-        let mark = "UPDATE tasks SET is_awaited = 1 WHERE id = $1 AND state < 3 RETURNING id";
-        let running = sql!(mark, last).fetch_optional(&mut *self.connection).await?.is_some();
+        let running = self.await_unfinished(last).await?;
         if running && schedule.overlap == Overlap::Skip {
             return Ok(());
         }
         let awaited = if running { vec![last] } else { Vec::new() };
-        let task = NewTask::of_checked(schedule.spec.clone(), 0, &schedule.name)?;
+        let task = NewTask::of_checked(schedule.spec.clone(), 0, &schedule.name);
         let id = self.add(&task, &awaited, true).await?;
         if running && schedule.overlap == Overlap::Replace {
             self.cancel_one(last).await?;
         }
         let note = sql!("UPDATE schedules SET last = $2 WHERE name = $1", &*schedule.name, id);
         note.execute(&mut *self.connection).await?;
+        Ok(())
+    }
+
+    /// Locks a task, so that it cannot end unnoticed. Returns false if it has ended.
+    async fn await_unfinished(&mut self, id: i64) -> Result<bool> {
+        let mark = "UPDATE tasks SET is_awaited = 1 WHERE id = $1 AND state < 3 RETURNING id";
+        Ok(sql!(mark, id).fetch_optional(&mut *self.connection).await?.is_some())
+    }
+
+    /// Makes the next task of a schedule wait for the one that a cancelled task waited for.
+    pub(super) async fn skip_scheduled(&mut self, cancelled: i64, previous: i64) -> Result<()> {
+        if self.await_unfinished(previous).await? {
+            for skip in [
+                "UPDATE awaits SET awaited = $2 WHERE awaited = $1 AND any_end = 1",
+                "UPDATE schedules SET last = $2 WHERE last = $1",
+            ] {
+                sql!(skip, cancelled, previous).execute(&mut *self.connection).await?;
+            }
+        }
         Ok(())
     }
 
@@ -106,11 +125,19 @@ impl Transaction<'_> {
         Ok(old.len())
     }
 
-    /// Gives workers of this name no more tasks, or gives them tasks again.
+    /// Gives workers of this name no more tasks, also after a restart, or gives them tasks again.
     pub(crate) async fn drain(&mut self, worker: &str, is_draining: bool) -> Result<()> {
         let drain = "UPDATE workers SET is_draining = $2 WHERE name = $1";
         let drain = sql!(drain, worker, i64::from(is_draining));
-        match drain.execute(&mut *self.connection).await?.rows_affected() {
+        let sessions = drain.execute(&mut *self.connection).await?.rows_affected();
+        let keep = match is_draining {
+            true => {
+                "INSERT INTO drains SELECT name FROM workers WHERE name = $1
+                 ON CONFLICT DO NOTHING"
+            }
+            false => "DELETE FROM drains WHERE worker = $1",
+        };
+        match sessions + sql!(keep, worker).execute(&mut *self.connection).await?.rows_affected() {
             0 => Err(Error::Missing(format!("there is no worker {worker}"))),
             _ => {
                 self.effects.extend([Effect::Drain(worker.to_owned(), is_draining), Effect::Ready]);

@@ -21,18 +21,19 @@ impl NewTask {
     /// Checks a specification.
     pub(crate) fn new(spec: Spec) -> Result<Self> {
         spec.check()?;
-        Self::of_checked(spec, 0, "")
+        let task = Self::of_checked(spec, 0, "");
+        if task.json.len() > SPEC_LIMIT {
+            let reason = format!("the task has {} bytes; at most {SPEC_LIMIT}", task.json.len());
+            return Err(wrong("spec", reason).into());
+        }
+        Ok(task)
     }
 
     /// A task that another task or a schedule makes.
-    pub(super) fn of_checked(spec: Spec, parent: i64, schedule: &str) -> Result<Self> {
+    pub(super) fn of_checked(spec: Spec, parent: i64, schedule: &str) -> Self {
         let json = serde_json::to_string(&spec).expect("texts and numbers serialize");
-        if json.len() > SPEC_LIMIT {
-            let reason = format!("the task has {} bytes; at most {SPEC_LIMIT}", json.len());
-            return Err(wrong("spec", reason).into());
-        }
         let target = spec.target.to_text();
-        Ok(Self { spec, json, target, parent, schedule: schedule.to_owned() })
+        Self { spec, json, target, parent, schedule: schedule.to_owned() }
     }
 
     /// Whether nothing but this row belongs to the task.
@@ -77,7 +78,9 @@ impl Transaction<'_> {
                 sql!("SELECT id, spec FROM tasks WHERE key = $1 AND key <> ''", &*task.spec.key);
             if let Some(row) = same.fetch_optional(&mut *self.connection).await? {
                 let (id, spec): (i64, String) = (row.get(0), row.get(1));
-                return match parse_spec(&spec)? == task.spec {
+                // A start such as "in an hour" is another time in each submission.
+                let first = Spec { start_at: task.spec.start_at, ..parse_spec(&spec)? };
+                return match first == task.spec {
                     true => Ok(id),
                     false => Err(Error::Conflict(format!(
                         "key: task {id} has the key `{}` and is another one; choose a new key",
@@ -127,11 +130,13 @@ impl Transaction<'_> {
                 let spec = Spec { target, key, after, labels, ..spec.clone() };
                 NewTask::of_checked(spec, id, "")
             };
-            let parts = workers.iter().map(|row| part(row.get(0))).collect::<Result<Vec<_>>>()?;
+            let parts = workers.iter().map(|row| part(row.get(0))).collect::<Vec<_>>();
             self.insert(&parts.iter().collect::<Vec<_>>()).await?;
-            let start = "UPDATE tasks SET state = 2, attempt = attempt + 1, pending = $2,
-                         started_at = $3 WHERE id = $1";
-            let start = sql!(start, id, parts.len() as i64, self.now);
+            let start = "UPDATE tasks SET state = 2, attempt = attempt + 1, started_at = $2,
+                             pending = (SELECT count(*) FROM tasks
+                                        WHERE parent = $1 AND parent <> 0 AND state < 3)
+                         WHERE id = $1";
+            let start = sql!(start, id, self.now);
             start.execute(&mut *self.connection).await?;
             self.effects.push(Effect::Changed(id));
         }

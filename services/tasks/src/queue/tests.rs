@@ -1,15 +1,17 @@
 //! The rules of the queue, on both databases. Time passes only when a test says so.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
 
 use sqlx::{AnyConnection, Connection as _};
 use testing::process::free_address;
+use tokio::sync::Mutex;
 
 use super::postgres::Postgres;
 use super::*;
 use crate::database::Database;
 use crate::schedule::{Overlap, Schedule};
-use crate::task::{Chunk, Details, End, State};
+use crate::task::{Chunk, Details, End, SPEC_LIMIT, State};
 
 const NONE: [i64; 0] = [];
 
@@ -20,20 +22,51 @@ struct Queue {
     now: i64,
 }
 
-/// Runs a test on an empty database of each kind.
-async fn on_each_database(test: impl AsyncFn(Queue)) {
-    let folder = tempfile::tempdir().unwrap();
-    let postgres = Postgres::start(&free_address()).await;
-    let file = folder.path().join("tasks.db").display().to_string();
-    for location in [Some(file), postgres.as_ref().map(Postgres::url)].into_iter().flatten() {
-        let database = Database::open(&location).await.unwrap();
-        let connection = database.connect().await.unwrap();
-        let (reader, is_shared) = (Reader(database.reader.clone()), database.is_shared);
-        test(Queue { reader, connection, is_shared, now: now_ms() }).await;
+/// An empty schema and its URL. Tests that overlap share a server, and the last one stops it.
+async fn postgres_schema() -> Option<(Arc<Postgres>, String)> {
+    static SERVER: Mutex<Weak<Postgres>> = Mutex::const_new(Weak::new());
+    let mut shared = SERVER.lock().await;
+    let server = match shared.upgrade() {
+        Some(server) => server,
+        None => Arc::new(Postgres::start(&free_address()).await?),
+    };
+    *shared = Arc::downgrade(&server);
+    let (url, schema) = (server.url(), format!("test_{}", chassis::seed()));
+    let database = Database::open_version(&url, 0).await.unwrap();
+    let create = sql!(AssertSqlSafe(format!("CREATE SCHEMA {schema}")));
+    create.execute(&database.reader).await.unwrap();
+    Some((server, format!("{url}?options[search_path]={schema}")))
+}
+
+/// Runs a test with the location of an empty database of each kind.
+async fn at_each_location(test: impl AsyncFn(&str)) {
+    let (folder, postgres) = (tempfile::tempdir().unwrap(), postgres_schema().await);
+    test(folder.path().join("tasks.db").to_str().unwrap()).await;
+    if let Some((_, url)) = &postgres {
+        test(url).await;
     }
 }
 
+async fn on_each_database(test: impl AsyncFn(Queue)) {
+    at_each_location(async |location| test(Queue::open(location).await).await).await;
+}
+
 impl Queue {
+    async fn open(location: &str) -> Self {
+        let database = Database::open(location).await.unwrap();
+        let connection = database.connect().await.unwrap();
+        let (reader, is_shared) = (Reader(database.reader.clone()), database.is_shared);
+        Self { reader, connection, is_shared, now: now_ms() }
+    }
+
+    async fn page(&mut self, action: Action, filter: &Filter, after: i64) -> (u64, Option<i64>) {
+        self.change(async |txn| txn.change_page(action, filter, after).await).await.unwrap()
+    }
+
+    async fn retry(&mut self, ids: &[i64]) -> u64 {
+        self.page(Action::Retry, &Filter { ids: ids.into(), ..Filter::default() }, 0).await.0
+    }
+
     async fn change<T>(
         &mut self,
         change: impl AsyncFnOnce(&mut Transaction<'_>) -> Result<T>,
@@ -160,10 +193,8 @@ async fn task_waits_for_others_and_is_cancelled_when_one_fails() {
         assert_eq!(queue.state(after_last).await, State::Cancelled);
         // After a retry of all, they wait again.
         let filter = Filter { command: "\"".into(), ..Filter::default() };
-        assert_eq!(queue.change(async |txn| txn.retry(&filter).await).await.unwrap(), 0);
-        let ids = vec![second, last, after_last];
-        let filter = Filter { ids, ..Filter::default() };
-        assert_eq!(queue.change(async |txn| txn.retry(&filter).await).await.unwrap(), 3);
+        assert_eq!(queue.page(Action::Retry, &filter, 0).await.0, 0);
+        assert_eq!(queue.retry(&[second, last, after_last]).await, 3);
         for id in [second, last, after_last] {
             assert_eq!(queue.work("a").await, [id]);
             queue.end("a", id, 0).await;
@@ -190,6 +221,9 @@ async fn task_for_every_worker_ends_after_its_last_part() {
         queue.change(start).await.unwrap();
         for worker in ["a", "b"] {
             let part = queue.work(worker).await[0];
+            queue.end(worker, part, 1).await;
+            queue.retry(&[part]).await;
+            assert_eq!(queue.work(worker).await, [part]);
             queue.end(worker, part, 0).await;
         }
         assert_eq!(queue.state(id).await, State::Running);
@@ -198,6 +232,13 @@ async fn task_for_every_worker_ends_after_its_last_part() {
         assert_eq!((task.state, &*task.reason), (State::Failed, "it did not succeed on 1 worker"));
         let reasons: Vec<_> = parts.iter().map(|part| &*part.reason).collect();
         assert_eq!(reasons, ["", "", "the worker is gone"]);
+        queue.retry(&[id]).await;
+        assert_eq!(queue.state(id).await, State::Failed, "the worker is still gone");
+        queue.renew("c", 1, []).await;
+        assert_eq!(queue.retry(&[id, parts[2].id]).await, 1);
+        assert_eq!(queue.work("c").await, [parts[2].id]);
+        queue.end("c", parts[2].id, 0).await;
+        assert_eq!(queue.state(id).await, State::Succeeded);
     })
     .await;
 }
@@ -207,6 +248,8 @@ async fn same_key_returns_the_first_task_and_refuses_another_command() {
     on_each_database(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x","key":"once"}"#).await.unwrap();
         assert_eq!(queue.submit(r#"{"cmd":"x","key":"once"}"#).await.unwrap(), id);
+        let later = r#"{"cmd":"x","key":"once","start_at":"2100-01-01T00:00:00Z"}"#;
+        assert_eq!(queue.submit(later).await.unwrap(), id);
         let error = queue.submit(r#"{"cmd":"y","key":"once"}"#).await.unwrap_err();
         assert!(matches!(error, Error::Conflict(_)), "{error}");
     })
@@ -240,6 +283,10 @@ async fn lost_worker_reports_nothing_and_its_task_is_queued_again() {
         queue.work("a").await;
         queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
         assert_eq!(queue.state(id).await, State::Failed, "it may be what ends the workers");
+        queue.retry(&[id]).await;
+        queue.work("a").await;
+        queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
+        assert_eq!(queue.state(id).await, State::Queued, "a retry counts from zero");
     })
     .await;
 }
@@ -282,6 +329,10 @@ async fn overlapping_runs_of_a_schedule_are_skipped_queued_or_replaced() {
             let filter = Filter { state: Some(State::Queued), ..Filter::default() };
             let waiting = queue.reader.list(&filter, 0, 0).await.unwrap().len();
             assert_eq!(waiting, usize::from(overlap != Overlap::Skip), "{overlap:?}");
+            if overlap == Overlap::Queue {
+                queue.page(Action::Cancel, &filter, 0).await;
+            }
+            queue.pass(60_000).await;
             assert_eq!(queue.work("a").await, NONE, "the first one has not ended");
             let is_cancelled = queue.renew("a", 2, []).await.unwrap().cancelled.len();
             assert_eq!(is_cancelled, usize::from(overlap == Overlap::Replace), "{overlap:?}");
@@ -292,7 +343,7 @@ async fn overlapping_runs_of_a_schedule_are_skipped_queued_or_replaced() {
         }
         let labels = [("a".to_owned(), "b".to_owned())].into();
         let filter = Filter { labels, schedule: "it".into(), ..Filter::default() };
-        assert_eq!(queue.reader.list(&filter, 0, 0).await.unwrap().len(), 5);
+        assert_eq!(queue.reader.list(&filter, 0, 0).await.unwrap().len(), 7);
     })
     .await;
 }
@@ -304,7 +355,7 @@ async fn filters_select_by_all_properties() {
             r#"{"cmd":"echo 100%","labels":{"team":"web"}}"#,
             r#"{"cmd":"echo 100_","labels":{"team":"web","kind":"x"}}"#,
             r#"{"cmd":"say \"hi\"\n","priority":1}"#,
-            r#"{"argv":["make","all"]}"#,
+            r#"{"argv":["make","all"],"input":"\u0000"}"#,
         ] {
             queue.submit(json).await.unwrap();
         }
@@ -328,11 +379,89 @@ async fn filters_select_by_all_properties() {
             assert_eq!(count(&queue, json).await, expected, "{json}");
         }
         let filter = serde_json::from_str(r#"{"labels":{"team":"web"}}"#).unwrap();
-        assert_eq!(queue.change(async |txn| txn.cancel(&filter).await).await.unwrap(), 2);
+        assert_eq!(queue.page(Action::Cancel, &filter, 0).await.0, 2);
         assert_eq!(queue.work("a").await, [3, 4]);
         assert_eq!(count(&queue, r#"{"worker":"a","state":"running"}"#).await, 2);
         assert_eq!(queue.change(async |txn| txn.delete_old(txn.now + 1).await).await.unwrap(), 2);
         assert_eq!(count(&queue, "{}").await, 2);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn tasks_of_different_targets_run_by_priority_and_age() {
+    on_each_database(async |mut queue| {
+        let (any, some) = (r#""any""#, r#"{"labels":{"a":"b"}}"#);
+        for (target, priority) in [(some, 0), (any, 0), (some, 1), (any, 2)] {
+            let json = format!(r#"{{"cmd":"x","target":{target},"priority":{priority}}}"#);
+            queue.submit(&json).await.unwrap();
+        }
+        let targets = queue.change(async |txn| txn.ready_targets(9).await).await.unwrap();
+        let order = queue.change(async |txn| txn.by_priority(targets).await).await.unwrap();
+        assert_eq!(order, [(String::new(), 1), ("a=b".into(), 2), (String::new(), 1)]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn size_limit_holds_for_schedules_but_not_for_parts() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut queue = Queue::open(folder.path().join("tasks.db").to_str().unwrap()).await;
+    let spec = |length| format!(r#"{{"cmd":"{}","target":"all"}}"#, "x".repeat(length));
+    queue.submit(&spec(SPEC_LIMIT - spec(0).len())).await.unwrap();
+    queue.renew("a", 1, []).await;
+    queue.change(async |txn| txn.start_on_all_workers().await).await.unwrap();
+    let json = format!(r#"{{"name":"it","cron":"* * * * *","spec":{}}}"#, spec(SPEC_LIMIT));
+    let schedule = serde_json::from_str(&json).unwrap();
+    let put = queue.change(async |txn| txn.put_schedule(&schedule).await).await;
+    assert!(matches!(put, Err(Error::Invalid(..))));
+}
+
+#[tokio::test]
+async fn retry_of_many_tasks_visits_each_once() {
+    on_each_database(async |mut queue| {
+        queue.submit(r#"{"cmd":"other"}"#).await.unwrap();
+        queue.submit(r#"{"cmd":"x","after":[1]}"#).await.unwrap();
+        let task = NewTask::new(Spec { cmd: "x".into(), ..Spec::default() }).unwrap();
+        queue.change(async |txn| txn.insert(&[&task; BULK_LIMIT]).await).await.unwrap();
+        let filter = Filter { command: "x".into(), ..Filter::default() };
+        for (after, expected) in [(0, (499, Some(501))), (501, (1, None))] {
+            sql!("UPDATE tasks SET state = 4").execute(&mut queue.connection).await.unwrap();
+            assert_eq!(queue.page(Action::Retry, &filter, after).await, expected);
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn drain_outlasts_the_worker_until_it_is_resumed() {
+    on_each_database(async |mut queue| {
+        queue.renew("a", 1, []).await;
+        for is_draining in [true, false] {
+            queue.change(async |txn| txn.drain("a", is_draining).await).await.unwrap();
+            queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
+            queue.renew("a", 1, []).await;
+            assert_eq!(queue.reader.workers().await.unwrap()[0].draining, is_draining);
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn upgrade_from_the_first_version_keeps_the_data() {
+    at_each_location(async |location| {
+        let old = Database::open_version(location, 1).await.unwrap();
+        let fill = r#"INSERT INTO workers VALUES ('a', 'a', '{}', 1, 1, 1);
+            INSERT INTO tasks (state, target, priority, run_at, pending, parent, schedule, key,
+                spec, created_at, attempt, session)
+            VALUES (2, '', 0, 0, 0, 0, '', '', '{"cmd":"x"}', 1, 1, 'a')"#;
+        sqlx::raw_sql(fill).execute(&mut old.connect().await.unwrap()).await.unwrap();
+        drop(old);
+        let mut queue = Queue::open(location).await;
+        queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
+        assert_eq!(queue.work("b").await, [1]);
+        queue.renew("a", 1, []).await;
+        assert!(queue.reader.workers().await.unwrap()[0].draining);
     })
     .await;
 }

@@ -18,7 +18,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::problem::Problem;
 use super::{Api, axum_json};
 use crate::master::Event;
-use crate::queue::Error;
+use crate::queue::{Action, Error};
 use crate::schedule::Schedule;
 use crate::task::{Details, Filter, Labels, Spec, State as TaskState, Task, Worker};
 
@@ -154,7 +154,8 @@ pub(super) async fn output(
     let is_live = accepted.is_some_and(|accept| accept.contains("text/event-stream"));
     let events = api.master.events(id, attempt, !is_live, api.shutdown.clone()).await?;
     if is_live {
-        let events = events.map(|event| Ok::<_, Infallible>(sent_event(event)));
+        let mut tails = [Vec::new(), Vec::new()];
+        let events = events.map(move |event| Ok::<_, Infallible>(sent_event(event, &mut tails)));
         return Ok(Sse::new(events).keep_alive(KeepAlive::default()).into_response());
     }
     let pieces = events.filter_map(|event| match event {
@@ -170,14 +171,27 @@ fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("answers serialize to JSON")
 }
 
-fn sent_event(event: Result<Event, Error>) -> SentEvent {
+/// Decodes a piece of output. `tail` keeps an incomplete last character for the next piece.
+fn decode(tail: &mut Vec<u8>, piece: &[u8]) -> String {
+    let mut bytes = [tail.as_slice(), piece].concat();
+    let last = bytes.utf8_chunks().last().map(|chunk| chunk.invalid()).unwrap_or_default();
+    let is_incomplete = str::from_utf8(last).is_err_and(|error| error.error_len().is_none());
+    let end = bytes.len() - if is_incomplete { last.len() } else { 0 };
+    *tail = bytes.split_off(end);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn sent_event(event: Result<Event, Error>, tails: &mut [Vec<u8>; 2]) -> SentEvent {
     match event {
         Ok(Event::Output(chunk)) => {
             let name = if chunk.is_error { "error" } else { "output" };
-            let text = String::from_utf8_lossy(&chunk.data);
+            let text = decode(&mut tails[usize::from(chunk.is_error)], &chunk.data);
             SentEvent::default().event(name).data(to_json(&text))
         }
-        Ok(Event::Task(task)) => SentEvent::default().event("task").data(to_json(&*task)),
+        Ok(Event::Task(task)) => {
+            tails.fill(Vec::new());
+            SentEvent::default().event("task").data(to_json(&*task))
+        }
         Err(error) => SentEvent::default().event("problem").data(to_json(&error.to_string())),
     }
 }
@@ -187,9 +201,8 @@ fn sent_event(event: Result<Event, Error>) -> SentEvent {
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
 pub(super) async fn cancel_one(State(api): State<Api>, Path(task): Path<String>) -> Answer {
     let ids = vec![id(&task)?];
-    api.master.reader().task(ids[0]).await?;
     let filter = Filter { ids, ..Filter::default() };
-    let count = api.master.change_all(filter, |txn, it| Box::pin(txn.cancel(it))).await?;
+    let count = api.master.change_all(filter, Action::Cancel).await?;
     Ok(axum_json(&Changed { count }))
 }
 
@@ -198,9 +211,8 @@ pub(super) async fn cancel_one(State(api): State<Api>, Path(task): Path<String>)
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
 pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) -> Answer {
     let ids = vec![id(&task)?];
-    api.master.reader().task(ids[0]).await?;
     let filter = Filter { ids, ..Filter::default() };
-    let count = api.master.change_all(filter, |txn, it| Box::pin(txn.retry(it))).await?;
+    let count = api.master.change_all(filter, Action::Retry).await?;
     Ok(axum_json(&Changed { count }))
 }
 
@@ -209,7 +221,7 @@ pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) 
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
 pub(super) async fn cancel(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Answer {
     let filter = parse(&headers, &body)?;
-    let count = api.master.change_all(filter, |txn, it| Box::pin(txn.cancel(it))).await?;
+    let count = api.master.change_all(filter, Action::Cancel).await?;
     Ok(axum_json(&Changed { count }))
 }
 
@@ -218,7 +230,7 @@ pub(super) async fn cancel(State(api): State<Api>, headers: HeaderMap, body: Byt
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
 pub(super) async fn retry(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Answer {
     let filter = parse(&headers, &body)?;
-    let count = api.master.change_all(filter, |txn, it| Box::pin(txn.retry(it))).await?;
+    let count = api.master.change_all(filter, Action::Retry).await?;
     Ok(axum_json(&Changed { count }))
 }
 
@@ -271,4 +283,13 @@ pub(super) async fn put_schedule(
 pub(super) async fn remove_schedule(State(api): State<Api>, Path(name): Path<String>) -> Answer {
     api.master.change(name, |txn, name| Box::pin(txn.remove_schedule(name))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn character_split_across_pieces_arrives_whole() {
+        let (mut tail, pieces) = (Vec::new(), [&b"a\xe2"[..], b"\x82", b"\xac\xff"]);
+        assert_eq!(pieces.map(|piece| super::decode(&mut tail, piece)), ["a", "", "€\u{fffd}"]);
+    }
 }

@@ -7,6 +7,10 @@ use utoipa::ToSchema;
 
 use crate::queue::Error;
 
+const CONTENT_TYPE: &str = "application/problem+json";
+/// The most bytes of a rejection by axum.
+const DETAIL_LIMIT: usize = 4_096;
+
 /// Why a request failed.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Problem {
@@ -28,6 +32,16 @@ impl Problem {
     }
 }
 
+/// Converts the plain text with which axum rejects a request, such as one that is too large.
+pub(super) async fn from_rejection(response: Response) -> Response {
+    let (status, kind) = (response.status(), response.headers().get(header::CONTENT_TYPE));
+    if !status.is_client_error() || kind.is_some_and(|kind| kind == CONTENT_TYPE) {
+        return response;
+    }
+    let detail = axum::body::to_bytes(response.into_body(), DETAIL_LIMIT).await.unwrap_or_default();
+    Problem::new(status, String::from_utf8_lossy(&detail)).into_response()
+}
+
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let detail = error.to_string();
@@ -46,6 +60,6 @@ impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).expect("it was made from one");
         let json = serde_json::to_vec(&self).expect("texts serialize");
-        (status, [(header::CONTENT_TYPE, "application/problem+json")], json).into_response()
+        (status, [(header::CONTENT_TYPE, CONTENT_TYPE)], json).into_response()
     }
 }
