@@ -14,8 +14,8 @@
 //! | `workload.rs` | what `ensemble prove tasks` does, and the rules that it can break |
 //!
 //! A command runs under a guardian, which ends it with everything that it has started when its
-//! worker dies, freezes or loses its lease: see [`chassis::platform::guardian`]. So a task may run again
-//! without running twice at the same time.
+//! worker dies, freezes or loses its lease: see [`chassis::platform::guardian`]. So a task may
+//! run again without running twice at the same time.
 
 mod access;
 mod checks;

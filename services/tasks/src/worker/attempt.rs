@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chassis::platform::guardian::{Cause, Ended, Launch, Output, clock_ms};
 use tokio::sync::{mpsc, watch};
 
 use super::command::{Guardians, Wish};
 use crate::task::{Chunk, End, News, Report, Run, Spec};
+
+/// The pause after a guardian has failed, so that a short lack of processes or files does not use
+/// up all attempts of a task.
+const GUARDIAN_BACKOFF: Duration = Duration::from_secs(1);
 
 /// What commands of a worker may do.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +47,12 @@ pub(super) struct Runner {
 impl Runner {
     /// Runs an attempt, and reports its output and its end.
     pub(super) async fn run(self: Arc<Self>, run: Run, spec: Spec, wish: watch::Receiver<Wish>) {
-        let launch = self.launch(run, spec);
+        let own = [
+            ("TASK_ID", run.task.to_string()),
+            ("TASK_ATTEMPT", run.attempt.to_string()),
+            ("TASK_WORKER", self.worker.clone()),
+        ];
+        let launch = self.launch(spec, own.into());
         let (pieces, mut output) = mpsc::channel(1);
         let executing = async {
             match launch {
@@ -73,7 +83,8 @@ impl Runner {
         let _ = self.reporter.send(Report { run, news }).await;
     }
 
-    fn launch(&self, run: Run, spec: Spec) -> Result<Launch, String> {
+    /// Applies the limits to a command, and adds the variables `own`.
+    pub(super) fn launch(&self, spec: Spec, own: Vec<(&str, String)>) -> Result<Launch, String> {
         let limits = &self.limits;
         let arguments = match spec.argv.is_empty() {
             true => vec![limits.shell.clone(), "-c".into(), spec.cmd],
@@ -83,13 +94,14 @@ impl Runner {
             let (program, allowed) = (&arguments[0], limits.programs.join(", "));
             return Err(format!("this worker does not run {program}, but {allowed}"));
         }
-        let own = [
-            ("TASK_ID", run.task.to_string()),
-            ("TASK_ATTEMPT", run.attempt.to_string()),
-            ("TASK_WORKER", self.worker.clone()),
-        ];
+        // Too many variables load other code to list them: PATH, LD_PRELOAD, BASH_ENV and so on.
+        if !limits.programs.is_empty()
+            && let Some(name) = spec.env.keys().find(|name| !name.starts_with("TASK_"))
+        {
+            return Err(format!("this worker does not run tasks that set {name}, only TASK_…"));
+        }
         let mut environment = limits.environment.clone();
-        environment.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        environment.extend(own.into_iter().map(|(name, value)| (name.to_owned(), value)));
         environment.extend(spec.env);
         Ok(Launch {
             arguments,
@@ -122,7 +134,11 @@ impl Runner {
         }
         match self.guardians.run(launch, lease_end, wish.clone(), pieces).await {
             Ok(ended) => end(ended, time_limit_ms, *wish.borrow()),
-            Err(error) => died(format!("the guardian of the command failed: {error}")),
+            Err(error) => {
+                let stopped = early.wait_for(|wish| *wish != Wish::Run);
+                let _ = tokio::time::timeout(GUARDIAN_BACKOFF, stopped).await;
+                died(format!("the guardian of the command failed: {error}"))
+            }
         }
     }
 }

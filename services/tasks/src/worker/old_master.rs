@@ -1,13 +1,14 @@
 //! Works for a master of the document, which sends command lines and wants no reports.
 
 use chassis::Shutdown;
-use chassis::platform::guardian::{Launch, Output};
+use chassis::platform::guardian::Output;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
 use tracing::{info, warn};
 
 use super::Worker;
 use super::command::Wish;
+use crate::task::Spec;
 
 impl Worker {
     /// Runs one command after the other, and prints what they write.
@@ -31,20 +32,16 @@ impl Worker {
     }
 
     async fn obey(&self, command: String) {
-        let (limits, guardians) = (&self.runner.limits, &self.runner.guardians);
-        let launch = Launch {
-            arguments: vec![limits.shell.clone(), "-c".into(), command.clone()],
-            environment: limits.environment.clone(),
-            time_limit_ms: limits.time_limit_ms,
-            grace_ms: limits.grace_ms,
-            memory: limits.memory,
-            processes: limits.processes,
-            ..Launch::default()
+        let spec = Spec { cmd: command.clone(), ..Spec::default() };
+        let launch = match self.runner.launch(spec, Vec::new()) {
+            Ok(launch) => launch,
+            Err(reason) => return warn!(command, reason, "a command is refused"),
         };
         // There is no lease.
         let (lease_end, wish) = (watch::Sender::new(u64::MAX), watch::Sender::new(Wish::Run));
         let (pieces, mut output) = mpsc::channel(1);
-        let running = guardians.run(launch, lease_end.subscribe(), wish.subscribe(), pieces);
+        let running =
+            self.runner.guardians.run(launch, lease_end.subscribe(), wish.subscribe(), pieces);
         let printing = async {
             while let Some(Output { data, .. }) = output.recv().await {
                 info!(target: "output", "{}", String::from_utf8_lossy(&data).trim_end());
