@@ -81,6 +81,11 @@ impl Client {
         Ok(Self { masters, token: token.map(Into::into) })
     }
 
+    /// The same client with another deadline.
+    pub(crate) fn with_deadline(&self, deadline: Duration) -> Self {
+        Self { masters: self.masters.with_deadline(deadline), token: self.token.clone() }
+    }
+
     async fn call<M: Clone + Sync, A, F>(
         &self,
         message: M,

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use self::options::{FilterOptions, SpecOptions};
 use crate::PANEL;
-use crate::client::{Client, Followed};
+use crate::client::Client;
 use crate::schedule::Overlap;
 use crate::task::State;
 
@@ -140,12 +140,11 @@ impl Run for Tasks {
                 session.answer(tables::details(&details), &details).await;
             }
             Self::Output { id, follow, attempt } => {
-                let mut output = client.follow(id, attempt, !follow);
-                while let Some(event) = output.next().await? {
-                    if let Followed::Output(chunk) = event {
-                        run::write(session, chunk).await;
-                    }
+                if follow {
+                    // Fails soon if there is no master at all.
+                    client.show(id).await?;
                 }
+                run::print(&client, id, attempt, follow, session).await?;
             }
             Self::Cancel(filter) => {
                 let count = client.cancel(filter.read()).await?;

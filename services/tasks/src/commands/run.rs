@@ -1,56 +1,94 @@
 //! `ensemble tasks run`: a command on a worker that behaves like one in this terminal.
 
+use std::time::Duration;
+
+use anyhow::Context as _;
 use command::{Failure, Place, Session};
+use tokio::time::timeout;
 
 use crate::client::{Client, Followed};
-use crate::task::{Chunk, Filter, Spec, State, Task};
+use crate::task::{Filter, Spec, State, Target, Task};
 
-/// Passes on what a command has written.
-pub(super) async fn write(session: &Session, chunk: Chunk) {
-    let place = if chunk.is_error { Place::Error } else { Place::Output };
-    session.write(chunk.data, place).await;
-}
+/// How long the masters may be away while a task is followed.
+const RECONNECT_DEADLINE: Duration = Duration::from_secs(15 * 60);
+/// A task that has not begun after this time is reported as queued.
+const QUEUED_NOTICE: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(client: &Client, spec: Spec, session: &Session) -> Result<(), Failure> {
     let id = client.submit(spec).await?;
     let cancel = async {
         session.interrupted().await;
         let ids = vec![id];
-        client.cancel(Filter { ids, ..Filter::default() }).await?;
+        let cancelled = client.cancel(Filter { ids, ..Filter::default() }).await;
+        cancelled.with_context(|| format!("cancelling task {id}"))?;
         // The output ends when the command has.
         std::future::pending::<Result<(), Failure>>().await
     };
     let task = tokio::select! {
-        task = follow(client, id, session) => task?,
+        task = print(client, id, 0, true, session) => task?,
         cancelled = cancel => return cancelled,
     };
     end(&task)
 }
 
-/// Passes on the output of a task until it ends.
-async fn follow(client: &Client, id: i64, session: &Session) -> Result<Task, Failure> {
-    let (mut events, mut last) = (client.follow(id, 0, false), None::<Task>);
-    while let Some(event) = events.next().await? {
+/// Passes on the output of a task, or of its parts one after the other; with `follow`, until it
+/// ends. `attempt` is 0 for the latest attempt and those that follow.
+pub(super) async fn print(
+    client: &Client,
+    id: i64,
+    attempt: u32,
+    follow: bool,
+    session: &Session,
+) -> anyhow::Result<Task> {
+    let client = if follow { &client.with_deadline(RECONNECT_DEADLINE) } else { client };
+    let reading = || format!("reading the output of task {id}");
+    let (mut events, mut last) = (client.follow(id, attempt, !follow), None::<Task>);
+    let mut next = match timeout(QUEUED_NOTICE, events.next()).await {
+        Ok(first) => first,
+        Err(_) => {
+            if follow && attempt == 0 {
+                session.progress(format!("task {id} is queued")).await;
+            }
+            events.next().await
+        }
+    };
+    while let Some(event) = next.with_context(reading)? {
         match event {
-            Followed::Output(chunk) => write(session, chunk).await,
+            Followed::Output(chunk) => {
+                let place = if chunk.is_error { Place::Error } else { Place::Output };
+                session.write(chunk.data, place).await;
+            }
             Followed::Task(task) => {
-                let before = last.as_ref().map_or(0, |last| last.attempt);
-                if before < task.attempt && task.attempt > 1 {
+                let has_begun = last.as_ref().map_or(0, |last| last.attempt) < task.attempt;
+                if has_begun && task.spec.target == Target::All {
+                    let mut parts = client.show(id).await.with_context(reading)?.parts;
+                    // The others belong to earlier attempts.
+                    parts.retain(|part| Some(part.created_at) >= task.started_at);
+                    for part in parts {
+                        Box::pin(print(client, part.id, attempt, follow, session)).await?;
+                    }
+                } else if has_begun && attempt == 0 && (task.attempt > 1 || task.parent.is_some()) {
                     let (attempt, worker) = (task.attempt, &task.worker);
-                    let text = format!("attempt {attempt} of task {id} runs on {worker}");
-                    session.progress(text).await;
+                    session.progress(format!("attempt {attempt} of task {id} on {worker}")).await;
                 }
                 last = Some(*task);
             }
         }
+        next = events.next().await;
     }
-    last.ok_or_else(|| Failure::new(format!("task {id} has vanished")))
+    let task = last.with_context(|| format!("task {id} has vanished"))?;
+    if task.dropped_bytes > 0 && [0, task.attempt].contains(&attempt) {
+        let dropped = format!("the last {} bytes of output were dropped", task.dropped_bytes);
+        session.progress(format!("task {id}: {dropped}; raise TASKS_OUTPUT_KIB")).await;
+    }
+    Ok(task)
 }
 
 /// The exit code of the command, as a shell would return it.
 fn end(task: &Task) -> Result<(), Failure> {
     let Task { id, state, exit_code, reason, .. } = task;
-    let code = exit_code.map_or(1, |code| code as u8);
+    // Exit codes of Windows have 32 bits.
+    let code = exit_code.map_or(1, |code| u8::try_from(code).unwrap_or(u8::MAX));
     match state {
         State::Succeeded => Ok(()),
         State::Cancelled => Err(Failure::new(format!("task {id}: {reason}")).code(130)),
