@@ -3,15 +3,18 @@
 use std::time::{Duration, Instant};
 
 use chassis::channel::Connector;
+use command::Execution;
 use tasks::client::Client;
 use tasks::task::{Filter, Spec, Task};
 use tempfile::TempDir;
-use testing::commands::Shell;
+use testing::commands::{Shell, frontend};
 use testing::process::{Process, free_address};
 use testing::wait;
 
 /// Longer than anything here takes, even on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+/// A busy machine may pause for longer, so tests with this lease must allow further attempts.
+pub(crate) const SHORT_LEASE: (&str, &str) = ("TASKS_LEASE_MS", "2000");
 
 pub(crate) struct Cluster {
     pub(crate) folder: TempDir,
@@ -87,6 +90,13 @@ impl Cluster {
 
     pub(crate) fn shell(&self) -> Shell {
         Shell::new(&tasks::COMMANDS, &self.addresses)
+    }
+
+    /// Starts a command whose requests have this deadline.
+    pub(crate) fn execute(&self, line: &str, deadline: Duration) -> Execution {
+        let definition = tasks::COMMANDS.definition().no_binary_name(true);
+        let arguments = definition.try_get_matches_from(line.split(' ')).unwrap();
+        tasks::COMMANDS.start(&arguments, frontend(&self.addresses, deadline)).unwrap()
     }
 
     pub(crate) fn client(&self) -> Client {

@@ -1,11 +1,11 @@
 //! `ensemble tasks`, and commands that behave badly.
 
-use std::time::Duration;
-
+use command::Output;
 use tasks::client::Followed;
 use tasks::task::{Spec, State};
+use tokio_stream::StreamExt as _;
 
-use crate::cluster::{Cluster, shell_command};
+use crate::cluster::{Cluster, DEADLINE, shell_command};
 
 #[tokio::test]
 async fn run_behaves_like_a_command_here() {
@@ -24,6 +24,9 @@ async fn run_behaves_like_a_command_here() {
     assert_eq!(list.json[0].as_array().unwrap().len(), 4, "{list:?}");
     assert!(shell.succeed("show 1").await.text.starts_with("task 1 succeeded\n"));
     assert!(shell.succeed("workers").await.text.contains("worker-1"));
+    for line in ["cancel 9999", "retry 9999"] {
+        assert_eq!(shell.fail(line, 1).await, "there is no task 9999");
+    }
 }
 
 #[tokio::test]
@@ -51,8 +54,10 @@ async fn strange_output_arrives_as_it_was_written() {
     // What it leaves behind ends with it, instead of keeping its output open.
     let left = "sleep 1000 & setsid sleep 1000 & echo left";
     assert_eq!(read(left, "").await, (b"left\n".into(), vec![], 0));
-    let (output, _, dropped) = read("head -c 100000000 /dev/zero", "").await;
-    assert_eq!((output.len(), dropped), (256 << 10, 100_000_000 - (256 << 10)));
+    let (output, _, dropped) = read("head -c 2000000 /dev/zero", "").await;
+    assert_eq!((output.len(), dropped), (256 << 10, 2_000_000 - (256 << 10)));
+    let last = cluster.execute("output 4", DEADLINE).collect::<Vec<_>>().await.pop();
+    assert!(matches!(last, Some(Output::Progress(text)) if text.contains("dropped")));
 }
 
 #[tokio::test]
@@ -60,8 +65,8 @@ async fn worker_limits_programs_and_their_memory() {
     let settings = [("TASKS_PROGRAMS", "echo,dd"), ("TASKS_MEMORY_MIB", "64")];
     let cluster = Cluster::start(1, &settings);
     let shell = cluster.shell();
-    assert_eq!(shell.succeed("run -- echo a b").await.text, "a b\n");
-    for refused in ["run -- id", "run -- rm -r x"] {
+    assert_eq!(shell.succeed("run -e TASK_A=b -- echo a b").await.text, "a b\n");
+    for refused in ["run -- id", "run -- rm -r x", "run -e PATH=/tmp -- echo a"] {
         let reason = shell.fail(refused, 1).await;
         assert!(reason.contains("this worker does not run"), "{reason}");
     }
@@ -77,6 +82,9 @@ async fn task_runs_where_most_slots_are_free_or_where_it_must() {
     for worker in ["worker-1", "worker-2"] {
         let line = format!("run --on worker={worker} -- printenv TASK_WORKER");
         assert_eq!(shell.succeed(&line).await.text, format!("{worker}\n"));
+    }
+    for line in ["run --all -- printenv TASK_WORKER", "output 3"] {
+        assert_eq!(shell.succeed(line).await.text, "worker-1\nworker-2\n");
     }
     let mut workers = Vec::new();
     for _ in 0..4 {
@@ -111,10 +119,9 @@ async fn drained_worker_gets_no_tasks_until_it_is_resumed() {
     let shell = cluster.shell();
     shell.succeed("run -- true").await;
     shell.succeed("drain worker-1").await;
-    let id = cluster.client().submit(shell_command("true")).await.unwrap();
-    let ended = cluster.until(id, |task| task.state.is_final());
-    // It would take some milliseconds.
-    assert!(tokio::time::timeout(Duration::from_millis(500), ended).await.is_err());
+    let mut run = cluster.execute("run -- true", DEADLINE);
+    let first = tokio::time::timeout(DEADLINE, run.next()).await.unwrap();
+    assert!(matches!(first, Some(Output::Progress(text)) if text == "task 2 is queued"));
     shell.succeed("drain worker-1 --resume").await;
-    cluster.until(id, |task| task.state == State::Succeeded).await;
+    cluster.until(2, |task| task.state == State::Succeeded).await;
 }

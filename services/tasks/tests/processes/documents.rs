@@ -26,7 +26,8 @@ async fn old_worker_receives_tasks_for_every_worker() {
     let argv = vec!["echo".into(), "a b".into()];
     let spec = Spec { argv, target: Target::All, ..Spec::default() };
     let id = cluster.client().submit(spec).await.unwrap();
-    let command = commands.message().await.unwrap().unwrap();
+    let command =
+        tokio::time::timeout(DEADLINE, commands.message()).await.unwrap().unwrap().unwrap();
     assert_eq!(command.data, "echo 'a b'");
     cluster.until(id, |task| task.state == State::Succeeded).await;
     let parts = cluster.client().show(id).await.unwrap().parts;
@@ -59,7 +60,13 @@ async fn worker_prints_the_output_of_commands_from_an_old_master() {
     let mut master = Server::bind().await;
     let service = NodeServiceServer::new(OldMaster("echo hello world".into()));
     master.serve(tonic::transport::Server::builder().add_service(service)).await;
-    let variables = [("TASKS_ADDRESS", free_address()), ("TASKS_MASTERS", master.address())];
-    let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
-    until_logged(&worker, "\"message\":\"hello world\"").await;
+    for (programs, logged) in [("", "\"message\":\"hello world\""), ("id", "does not run")] {
+        let variables = [
+            ("TASKS_ADDRESS", free_address()),
+            ("TASKS_MASTERS", master.address()),
+            ("TASKS_PROGRAMS", programs.into()),
+        ];
+        let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
+        until_logged(&worker, logged).await;
+    }
 }

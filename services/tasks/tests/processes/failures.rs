@@ -2,16 +2,21 @@
 //! shows whether they ran twice at the same time.
 
 use std::fs;
+use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use chassis::channel::Connector;
+use command::Output;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
-use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
+use proto::ensemble::tasks::v1::worker_service_client::WorkerServiceClient;
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use tasks::task::{Spec, State};
+use testing::wait;
+use tokio_stream::StreamExt as _;
 
-use crate::cluster::{Cluster, DEADLINE, shell_command};
+use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE, shell_command};
 
 /// Writes the number of its attempt to a file again and again until there is a file `go`. So does a
 /// process that has left its group.
@@ -21,8 +26,8 @@ const ALIVE: &str = "
     setsid sh -c \"$alive\" &
     sh -c \"$alive\"; wait; echo done";
 
-/// Longer than a busy machine pauses, so that no other worker loses its task.
-const LEASE: [(&str, &str); 1] = [("TASKS_LEASE_MS", "4000")];
+/// Lasts longer than any test.
+const LONG_LEASE: (&str, &str) = ("TASKS_LEASE_MS", "600000");
 
 async fn until(what: &str, is_true: impl Fn() -> bool) {
     let started = Instant::now();
@@ -54,73 +59,98 @@ impl LongTask {
     }
 
     async fn until_alive(&self, attempt: u32) {
-        until(&format!("attempt {attempt} writes"), || self.attempts().contains(&attempt)).await;
+        let has_written = || self.attempts().last() >= Some(&attempt);
+        until(&format!("attempt {attempt} or a later one writes"), has_written).await;
     }
 
     /// Lets the task end, and checks that no attempt wrote after the next one had begun.
-    async fn end(self, cluster: &Cluster, attempt: u32) {
+    async fn end(self, cluster: &Cluster, attempts: impl RangeBounds<u32>) {
         fs::write(self.folder.join("go"), "").unwrap();
         let task = cluster.until(self.id, |task| task.state.is_final()).await;
-        assert_eq!((task.state, task.attempt), (State::Succeeded, attempt), "{task:?}");
+        assert!(task.state == State::Succeeded && attempts.contains(&task.attempt), "{task:?}");
         assert!(self.attempts().is_sorted(), "two attempts ran at the same time");
         let output = cluster.shell().succeed(&format!("output {}", self.id)).await.text;
-        assert_eq!(output, format!("attempt {attempt}\ndone\n"));
+        assert_eq!(output, format!("attempt {}\ndone\n", task.attempt));
     }
 }
 
 #[tokio::test]
 async fn task_of_a_killed_worker_runs_at_once_when_the_worker_is_started_again() {
-    // The lease would last longer than the test.
-    let mut cluster = Cluster::start(1, &[("TASKS_LEASE_MS", "600000")]);
+    let mut cluster = Cluster::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     cluster.workers[0] = None;
+    // A new worker waits only briefly for the commands of the last one.
+    let name = format!("ensemble-task-worker-{}", cluster.worker_addresses[0]).replace(':', "-");
+    let session = fs::File::open(task.folder.join(name)).unwrap();
+    until("the commands have ended", || session.try_lock().is_ok()).await;
+    session.unlock().unwrap();
     cluster.start_worker(0);
     task.until_alive(2).await;
-    task.end(&cluster, 2).await;
+    task.end(&cluster, 2..=2).await;
 }
 
 #[tokio::test]
 async fn frozen_worker_loses_its_task_before_another_one_begins() {
-    let cluster = Cluster::start(2, &LEASE);
+    let cluster = Cluster::start(2, &[SHORT_LEASE]);
     let task = LongTask::start(&cluster).await;
-    let name = cluster.until(task.id, |task| !task.worker.is_empty()).await.worker;
-    let worker = cluster.workers[usize::from(name == "worker-2")].as_ref().unwrap();
+    let running = cluster.until(task.id, |task| task.state == State::Running).await;
+    let worker = cluster.workers[usize::from(running.worker == "worker-2")].as_ref().unwrap();
     worker.signal(Signal::STOP);
-    task.until_alive(2).await;
+    task.until_alive(running.attempt + 1).await;
     worker.signal(Signal::CONT);
     let id = cluster.client().submit(shell_command("true")).await.unwrap();
     cluster.until(id, |task| task.state == State::Succeeded).await;
-    task.end(&cluster, 2).await;
+    task.end(&cluster, 2..).await;
 }
 
 #[tokio::test]
 async fn task_goes_on_while_the_master_is_killed_and_started_again() {
-    let mut cluster = Cluster::start(1, &[]);
+    let mut cluster = Cluster::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     for _ in 0..3 {
         cluster.masters[0] = None;
         cluster.start_master(0);
         cluster.client().workers().await.unwrap();
     }
-    task.end(&cluster, 1).await;
+    task.end(&cluster, 1..=1).await;
 }
 
 #[tokio::test]
 async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
-    let mut cluster = Cluster::start(1, &LEASE);
+    let mut cluster = Cluster::start(1, &[SHORT_LEASE]);
     let task = LongTask::start(&cluster).await;
+    // The master will be away for longer than the deadline of this client.
+    let following = wait::until(cluster.masters[0].as_ref().unwrap(), async || {
+        let mut output = cluster.execute("output 1 --follow", Duration::from_millis(500));
+        (!matches!(output.next().await?, Output::Failure(_))).then_some(output)
+    });
+    let following = tokio::spawn(following.await.collect::<Vec<_>>());
     cluster.masters[0] = None;
-    let pid = fs::read_to_string(task.folder.join("pid")).unwrap();
-    let process = Path::new("/proc").join(pid.trim());
-    until("the command is stopped", || !process.exists()).await;
+    let pid = || fs::read_to_string(task.folder.join("pid")).unwrap();
+    until("the command is stopped", || !Path::new(&format!("/proc/{}/cwd", pid().trim())).exists())
+        .await;
     cluster.start_master(0);
     task.until_alive(2).await;
-    task.end(&cluster, 2).await;
+    task.end(&cluster, 2..).await;
+    let last = following.await.unwrap().pop();
+    assert!(matches!(last, Some(Output::Answer(_))), "{last:?}");
+}
+
+#[tokio::test]
+async fn worker_that_cannot_start_a_guardian_pauses_between_attempts() {
+    let cluster = Cluster::start(1, &[LONG_LEASE]);
+    let (client, worker) = (cluster.client(), cluster.workers[0].as_ref().unwrap());
+    wait::until(worker, async || client.workers().await.unwrap().pop()).await;
+    let (pid, limit) = (Some(Pid::from_child(&worker.child)), getrlimit(Resource::Nofile));
+    prlimit(pid, Resource::Nofile, Rlimit { current: Some(0), ..limit }).unwrap();
+    let (started, id) = (Instant::now(), client.submit(shell_command("true")).await.unwrap());
+    cluster.until(id, |task| task.attempt > 1).await;
+    assert!(started.elapsed() >= Duration::from_secs(1));
 }
 
 #[tokio::test]
 async fn cancelled_task_leaves_no_process_behind() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = Cluster::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     let answer = cluster.shell().succeed(&format!("cancel {}", task.id)).await;
     assert_eq!(answer.text, "1 cancelled\n");
@@ -135,37 +165,44 @@ async fn cancelled_task_leaves_no_process_behind() {
 #[tokio::test]
 async fn stopped_worker_drains_and_returns_what_takes_too_long() {
     // A busy machine returns the task within the second half.
-    let mut cluster = Cluster::start(1, &[("CHASSIS_GRACE_MS", "8000")]);
+    let mut cluster = Cluster::start(1, &[("CHASSIS_GRACE_MS", "6000"), LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     let worker = cluster.workers[0].as_mut().unwrap();
     worker.signal(Signal::TERM);
     assert!(worker.ended(DEADLINE).await.success());
-    // The lease would last for another ten seconds.
     cluster.until(task.id, |task| task.state == State::Queued).await;
     assert_eq!(cluster.client().workers().await.unwrap(), []);
     cluster.start_worker(0);
     task.until_alive(2).await;
-    task.end(&cluster, 2).await;
+    task.end(&cluster, 2..=2).await;
 }
 
 #[tokio::test]
 async fn full_disk_refuses_new_tasks_while_running_ones_go_on() {
-    let cluster = Cluster::start(1, &LEASE);
+    let cluster = Cluster::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     let master = Pid::from_child(&cluster.masters[0].as_ref().unwrap().child);
     let limit_files = |current| {
         let limit = Rlimit { current, maximum: None };
         prlimit(Some(master), Resource::Fsize, limit).unwrap();
     };
-    limit_files(Some(0));
     let channel = Connector::new(None).connect(&cluster.addresses[0], DEADLINE).await.unwrap();
+    // Returns the lease that a heartbeat of another worker gets.
+    let renew = async |number| {
+        let (session, name) = ("other".to_owned(), "other".to_owned());
+        let heartbeat = Some(pb::Heartbeat { session, name, number, ..pb::Heartbeat::default() });
+        let messages = tokio_stream::once(pb::WorkRequest { heartbeat, ..Default::default() });
+        let answers = WorkerServiceClient::new(channel.clone()).work(messages).await.unwrap();
+        answers.into_inner().message().await.unwrap().unwrap().lease_ms
+    };
+    renew(1).await;
+    limit_files(Some(0));
     let spec = pb::Spec { command: "true".into(), ..pb::Spec::default() };
     let request = pb::SubmitRequest { spec: Some(spec) };
-    let refused = TaskServiceClient::new(channel).submit(request).await.unwrap_err();
+    let refused = TaskServiceClient::new(channel.clone()).submit(request).await.unwrap_err();
     assert!(refused.message().starts_with("the database does not work: "), "{refused}");
-    // The lease would have ended, for the master too.
-    tokio::time::sleep(Duration::from_secs(7)).await;
+    assert!(renew(2).await > 0, "leases are still renewed");
     limit_files(None);
-    task.end(&cluster, 1).await;
+    task.end(&cluster, 1..=1).await;
     cluster.shell().succeed("run -- true").await;
 }

@@ -2,10 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+// Tests start in the order of their names, and these take longest.
+mod chaos;
 mod cluster;
 mod commands;
 mod documents;
 mod failures;
-mod kills;
 mod postgres;
 mod rest;

@@ -2,6 +2,7 @@
 //! absent, tests say so and use SQLite alone.
 
 use std::fs;
+use std::io::{self, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt as _;
@@ -32,7 +33,9 @@ impl Postgres {
     /// Starts a server with an empty database, if PostgreSQL is installed.
     pub(crate) async fn start(address: &str) -> Option<Self> {
         let Some(initdb) = program("initdb") else {
-            eprintln!("PostgreSQL is not installed: this is tested with SQLite alone");
+            // The test harness would hide `eprintln!`.
+            let message = b"PostgreSQL is not installed: this is tested with SQLite alone\n";
+            io::stderr().write_all(message).unwrap();
             return None;
         };
         let folder = tempfile::tempdir().unwrap();

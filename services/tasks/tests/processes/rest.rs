@@ -64,6 +64,7 @@ async fn request_of_the_document_runs_a_command() {
     assert_eq!(retried, json!({ "count": 1 }));
     let described = ask(&cluster, "GET /openapi.json", "", "").await.json();
     assert_eq!(described["paths"].as_object().unwrap().len(), 12, "{described}");
+    assert_eq!(described["components"]["securitySchemes"]["token"]["scheme"], "bearer");
 }
 
 #[tokio::test]
@@ -78,6 +79,8 @@ async fn wrong_requests_are_answered_with_the_problem() {
         ("POST /tasks", "", r#"{"cmd":"x"}"#, 415, "the body must be JSON"),
         ("POST /tasks", &cross_site, r#"{"cmd":"x"}"#, 403, "another site has sent this"),
         ("POST /tasks/cancel", JSON, "{}", 400, "filter: it is empty"),
+        ("POST /tasks", JSON, &" ".repeat((2 << 20) + 1), 413, "length limit"),
+        ("GET /tasks/%ff", "", "", 400, "UTF-8"),
         ("GET /tasks/7", "", "", 404, "there is no task 7"),
         ("GET /tasks?sate=failed", "", "", 400, "unknown field `sate`"),
         ("PUT /schedules/a", JSON, r#"{"cron":"0 0 30 2 *","spec":{"cmd":"x"}}"#, 400, "never"),

@@ -10,14 +10,17 @@ use tasks::WORKLOAD;
 use tasks::task::Details;
 use testing::commands::frontend;
 use testing::process::free_address;
+use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, DEADLINE};
+use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE};
 use crate::postgres::Postgres;
 
 /// For how many seconds processes are killed. The variable of this name sets another length.
-const TASKS_KILL_SECONDS: u64 = 12;
+const TASKS_KILL_SECONDS: u64 = 4;
 /// So many that tasks wait for slots, and workers get some ahead.
 const CLIENTS: u64 = 64;
+/// How many tasks are checked at once.
+const CHECKS: usize = 8;
 
 #[expect(clippy::disallowed_methods, reason = "the length can be set")]
 fn length() -> Duration {
@@ -26,15 +29,17 @@ fn length() -> Duration {
 }
 
 async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Postgres>) {
-    let end = Instant::now() + length();
     let (masters, workers) = (cluster.masters.len(), cluster.workers.len());
     let nodes = frontend(&cluster.addresses, DEADLINE);
     let load = Load::start(&WORKLOAD, nodes, 1, CLIENTS, Duration::from_millis(1));
-    for victim in (0..=masters + workers).cycle() {
-        if end <= Instant::now() {
+    tokio::time::timeout(DEADLINE, load.progress(1)).await.unwrap();
+    let (end, victims) = (Instant::now() + length(), masters + workers + 1);
+    for (kills, victim) in (0..victims).cycle().enumerate() {
+        // Each process is killed twice, however busy the machine is.
+        if end <= Instant::now() && kills >= 2 * victims {
             break;
         }
-        tokio::time::sleep(Duration::from_millis(200 + chassis::seed() % 400)).await;
+        tokio::time::sleep(Duration::from_millis(100 + chassis::seed() % 400)).await;
         match (victim.checked_sub(masters), &mut database) {
             (None, _) => {
                 cluster.masters[victim] = None;
@@ -60,27 +65,35 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
         assert_eq!(judgement.holds(), Some(true), "{judgement:?}");
     }
     let (client, shell) = (cluster.client(), cluster.shell());
+    let mut checks = JoinSet::new();
     for (_, _, task) in history.answered("read") {
         let id = task["id"].as_i64().unwrap();
-        let Details { task, attempts, .. } = client.show(id).await.unwrap();
-        assert_eq!(attempts.len() + 1, task.attempt as usize, "{attempts:?}");
-        let was_lost = attempts.iter().all(|attempt| attempt.reason.starts_with("its worker"));
-        assert!(was_lost, "{attempts:?}");
-        let output = shell.succeed(&format!("output {id}")).await.text;
-        assert_eq!(output, format!("attempt {}\n", task.attempt));
+        let (client, shell) = (client.clone(), shell.clone());
+        if checks.len() == CHECKS {
+            checks.join_next().await.unwrap().unwrap();
+        }
+        checks.spawn(async move {
+            let Details { task, attempts, .. } = client.show(id).await.unwrap();
+            assert_eq!(attempts.len() + 1, task.attempt as usize, "{attempts:?}");
+            let was_lost = attempts.iter().all(|attempt| attempt.reason.starts_with("its worker"));
+            assert!(was_lost, "{attempts:?}");
+            let output = shell.succeed(&format!("output {id}")).await.text;
+            assert_eq!(output, format!("attempt {}\n", task.attempt));
+        });
     }
+    checks.join_all().await;
 }
 
 #[tokio::test]
 async fn accepted_tasks_succeed_once_while_masters_and_workers_are_killed() {
-    let mut cluster = Cluster::start(3, &[("TASKS_LEASE_MS", "1000")]);
+    let mut cluster = Cluster::start(3, &[SHORT_LEASE]);
     kill_everything_in_turn(&mut cluster, None).await;
 }
 
 #[tokio::test]
 async fn accepted_tasks_succeed_once_while_two_masters_and_postgresql_are_killed() {
     let Some(database) = Postgres::start(&free_address()).await else { return };
-    let settings = [("TASKS_LEASE_MS", "1000"), ("TASKS_DATABASE", &database.url())];
+    let settings = [SHORT_LEASE, ("TASKS_DATABASE", &database.url())];
     let mut cluster = Cluster::start_all(2, 3, &settings);
     kill_everything_in_turn(&mut cluster, Some(database)).await;
 }
