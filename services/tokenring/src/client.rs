@@ -37,6 +37,8 @@ use crate::{DEFAULT_LEASE, TAKEN};
 const ANSWER_TIME: Duration = Duration::from_secs(2);
 const UNLOCK_DEADLINE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// How often a waiting caller checks that it has a connection.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A client of the ring. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -101,8 +103,8 @@ impl From<CallError> for LockError {
 }
 
 impl Client {
-    /// Creates a client of the nodes at these addresses, `host:port`. Calls other than
-    /// [`Self::lock`] take `deadline` at most.
+    /// Creates a client of the nodes at these addresses, `host:port`. Calls take `deadline` at
+    /// most. Only [`Self::lock`] waits longer, while a node can be reached.
     ///
     /// # Errors
     ///
@@ -138,8 +140,21 @@ impl Client {
                 Ok(Response::new((response.into_inner(), channel)))
             }
         });
-        let (lock, channel) = locked.await?;
+        let (lock, channel) = tokio::select! {
+            locked = locked => locked?,
+            error = self.unreachable() => return Err(error.into()),
+        };
         Ok(Guard::new(&lock, channel))
+    }
+
+    /// Returns when no node has accepted a connection for a whole deadline.
+    async fn unreachable(&self) -> CallError {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if let Err(error) = self.nodes.call(|_, _| async { Ok(Response::new(())) }).await {
+                return error;
+            }
+        }
     }
 
     /// Creates the token if there is none. Returns its number.
@@ -179,6 +194,10 @@ impl Guard {
     /// lock protects, so that it can reject requests with a smaller number than it has seen.
     pub fn fence(&self) -> u64 {
         self.fence
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.lost.borrow().is_none()
     }
 
     /// Waits until the lock is lost. Returns the reason.

@@ -1,8 +1,10 @@
 //! `ensemble tokenring …`, in the terminal, the shell and the console.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::Parser;
+use command::bytes::shown;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table};
 use serde_json::{Value, json};
 
@@ -14,6 +16,8 @@ pub static COMMANDS: Commands = Commands::of::<TokenRing>();
 
 /// The exit code when there is no lock.
 const NOT_LOCKED: u8 = 3;
+/// How long `--try` waits for an answer: enough to leave a frozen node for the next one.
+const TRY_WAIT: Duration = Duration::from_secs(30);
 
 /// Run a command while it has the lock that all machines share
 #[derive(Debug, Parser)]
@@ -85,11 +89,14 @@ impl Run for TokenRing {
 
 impl Lock {
     async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
+        if client.kept.lock().expect("no holder panics").as_ref().is_some_and(Guard::is_held) {
+            return Err(Failure::new("this shell has the lock already").remedy("`unlock` it first"));
+        }
         let words = self.command.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>();
         let mut label = self.label.unwrap_or_else(|| words.join(" "));
         label.truncate(label.floor_char_boundary(200));
         let terms = Terms { label, is_try: self.r#try, ..Terms::default() };
-        let wait = session.timeout().unwrap_or(terms.wait);
+        let wait = session.timeout().unwrap_or(if self.r#try { TRY_WAIT } else { terms.wait });
         let locked = client.lock(&Terms { wait, ..terms }).await;
         let guard = locked.map_err(|error| match error {
             LockError::Failed(error) => error.into(),
@@ -159,7 +166,7 @@ async fn status(session: &Session) -> Result<(), Failure> {
             if has_token { Cell::painted("here", Colour::Green) } else { "".into() },
             text(&view["number"]).into(),
             text(&view["waiting"]).into(),
-            Cell::painted(lock.unwrap_or_default(), Colour::Yellow),
+            Cell::painted(shown(lock.unwrap_or_default().as_bytes()), Colour::Yellow),
         ]);
     }
     session.answer(table, nodes.iter().map(|(_, view)| view).collect::<Vec<_>>()).await;

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
+use testing::wait::until;
 use tokenring::client::{Client, LockError, Terms};
 
 /// Longer than anything here takes, even on a busy machine.
@@ -53,8 +54,11 @@ impl Ring {
         Process::start(env!("CARGO_BIN_EXE_tokenring-node"), own.into_iter().chain(others.to_vec()))
     }
 
-    fn restart(&mut self, index: usize) {
-        self.nodes[index] = self.start_node(index, &[]);
+    /// Waits until every node has a link to another one.
+    async fn linked(&self) {
+        for node in &self.nodes {
+            until(node, async || node.log().contains("linked").then_some(())).await;
+        }
     }
 
     fn client(&self, index: usize) -> Client {
@@ -67,6 +71,20 @@ impl Ring {
     }
 }
 
+/// An example of what the lock protects. No lease can stop a paused caller, so the resource rejects
+/// a smaller fencing number than it has seen.
+#[derive(Default)]
+struct Resource {
+    newest: u64,
+}
+
+impl Resource {
+    fn accepts(&mut self, fence: u64) -> bool {
+        self.newest = self.newest.max(fence);
+        self.newest == fence
+    }
+}
+
 fn terms() -> Terms {
     Terms { wait: DEADLINE, ..Terms::default() }
 }
@@ -76,23 +94,29 @@ async fn soon<T>(work: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
-async fn numbers_grow_when_all_nodes_are_killed_and_restarted() {
-    let mut ring = Ring::start(2);
-    let before = ring.client(0).lock(&terms()).await.expect("locked").fence();
-    for node in &mut ring.nodes {
-        node.child.kill().expect("it runs");
-    }
-    for index in 0..2 {
-        ring.restart(index);
-    }
-    let after = ring.client(1).lock(&terms()).await.expect("locked").fence();
-    assert!(before < after, "{before}, then {after}");
+async fn resource_rejects_the_old_holder_after_all_nodes_are_killed_and_restarted() {
+    let (mut ring, mut resource) = (Ring::start(2), Resource::default());
+    let old = ring.client(0).lock(&terms()).await.expect("locked");
+    assert!(resource.accepts(old.fence()));
+    ring.nodes.clear();
+    ring.nodes = (0..2).map(|index| ring.start_node(index, &[])).collect();
+    let new = ring.client(1).lock(&terms()).await.expect("locked");
+    assert!(resource.accepts(new.fence()), "{}, then {}", old.fence(), new.fence());
+    assert!(!resource.accepts(old.fence()));
+}
+
+#[tokio::test]
+async fn lock_fails_when_no_node_runs() {
+    let client = Client::new(Connector::new(None), &["127.0.0.1:1".into()], DEADLINE / 1_000);
+    let error = soon(client.expect("an address").lock(&Terms::default())).await.expect_err("none");
+    assert!(error.to_string().starts_with("no node answers"), "{error}");
 }
 
 #[tokio::test]
 async fn nodes_join_and_leave() {
     let mut ring = Ring::start(2);
-    ring.client(0).lock(&terms()).await.expect("locked").unlock().await.expect("held");
+    ring.linked().await;
+    ring.client(0).lock(&terms()).await.expect("locked");
     // The others do not have the third one in their files.
     ring.addresses.push(free_address());
     ring.nodes.push(ring.start_node(2, &[]));
@@ -106,7 +130,7 @@ async fn nodes_join_and_leave() {
 #[tokio::test]
 async fn second_node_with_a_name_is_rejected() {
     let ring = Ring::start(2);
-    ring.client(0).lock(&terms()).await.expect("locked");
+    ring.linked().await;
     let address = free_address();
     let machines = format!("l1={address},l2={}", ring.addresses[1]);
     let twin = ring.start_node(0, &[("TOKENRING_MACHINES", &machines)]);
@@ -144,10 +168,12 @@ async fn invalid_settings_are_rejected_with_the_reason() {
 async fn commands_lock_run_and_unlock() {
     // On a busy machine, the token must not be replaced while a command has the lock.
     let ring = Ring::start_with(2, &[("TOKENRING_PATIENCE_MS", "10000")]);
+    ring.linked().await;
     let shell = ring.shell();
     let number = shell.succeed("start").await.json[0]["number"].as_u64().expect("a number");
     let locked = shell.succeed("lock").await.json[0]["number"].as_u64().expect("a number");
     assert!(number < locked);
+    assert!(soon(shell.fail("lock", 1)).await.contains("has the lock already"));
     let other = ring.shell();
     let refused = other.fail("lock --try -- true", 3).await;
     assert!(refused.contains("somebody else has the lock"), "{refused}");
@@ -180,9 +206,7 @@ async fn command_gets_sigterm_when_its_lock_is_lost() {
     std::fs::write(&script, lines).expect("written");
     let line = format!("lock -- sh {}", script.display());
     let running = tokio::spawn(async move { shell.fail(&line, 3).await });
-    while !started.exists() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until(&ring.nodes[0], async || started.exists().then_some(())).await;
     ring.nodes[0].child.kill().expect("it runs");
     let reason = soon(running).await.expect("it does not panic");
     assert!(reason.contains("the lock is lost"), "{reason}");
