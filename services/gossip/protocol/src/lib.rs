@@ -281,7 +281,9 @@ impl Gossip {
         match request {
             Request::Publish(ticket, key, text) => {
                 let me = self.membership.me().node;
-                let version = Version(self.clock + 1, me);
+                // The time of day orders writes whose authors cannot hear each other.
+                let time = self.membership.me().start + now.as_millis() as u64;
+                let version = Version(time.max(self.clock + 1), me);
                 let rumour = Rumour { version, key, text };
                 self.spreading.publish(now, ticket, version, out);
                 self.receive_rumours(now, me, vec![Forwarded { rumour, round: 0 }], out);

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The Lamport time and the author of a rumour. A node uses each time once, so versions are unique.
-/// A rumour has a greater version than all that its author knew.
+/// The time and the author of a rumour. A node uses each time once, so versions are unique. The
+/// time is a hybrid clock: milliseconds since 1970, but greater than all that the author knew.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version(pub u64, pub NodeId);
 

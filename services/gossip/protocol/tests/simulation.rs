@@ -70,10 +70,20 @@ fn known_to_any(group: &Simulator<Gossip>, before: &[Rumour]) -> Vec<Rumour> {
     all.values().filter(is_latest).copied().cloned().collect()
 }
 
+/// The seeds in `GOSSIP_SEEDS=from..to`.
+#[expect(clippy::disallowed_methods, reason = "scripts/soak selects the seeds")]
+fn selected_seeds() -> Option<std::ops::Range<u64>> {
+    let range = std::env::var("GOSSIP_SEEDS").ok()?;
+    let (from, to) = range.split_once("..").expect("GOSSIP_SEEDS is from..to");
+    Some(from.parse().expect("a number")..to.parse().expect("a number"))
+}
+
+/// Every rumour reaches every member, and all members see each other.
 #[test]
-fn every_rumour_reaches_every_member_after_a_storm() {
+fn guarantees_hold_after_a_storm() {
     let (mut heard, mut cuts, mut crashes) = (0, 0, 0);
-    for seed in 0..60 {
+    // With seed 1881, a node takes a new identity while all others restart.
+    for seed in selected_seeds().unwrap_or(0..60).chain([1881]) {
         let nodes = 3 + seed % 5;
         let mut group = group(seed, nodes, ordinary_clock());
         group.set_fault_profile(FaultProfile::stormy());
@@ -85,6 +95,9 @@ fn every_rumour_reaches_every_member_after_a_storm() {
         }
         group.heal();
         let known = known_to_any(&group, &[]);
+        group.run_until(SECOND * 20, |_, _| ());
+        // A healed network still delays messages, which can raise a suspicion at any moment.
+        group.set_fault_profile(FaultProfile::calm());
         group.run_until(SECOND * 30, |_, _| ());
         assert_complete(&group, nodes);
         let expected = known_to_any(&group, &known);
@@ -97,7 +110,8 @@ fn every_rumour_reaches_every_member_after_a_storm() {
         cuts += group.counts().cuts;
         crashes += group.counts().crashes;
     }
-    assert!(heard > 3_000 && cuts > 300 && crashes > 300, "{heard} {cuts} {crashes}");
+    let is_severe = heard > 3_000 && cuts > 300 && crashes > 300;
+    assert!(is_severe || selected_seeds().is_some(), "{heard} {cuts} {crashes}");
 }
 
 #[test]
@@ -150,12 +164,14 @@ fn dead_member_is_known_to_all_in_two_seconds() {
 
 #[test]
 fn halves_of_a_network_find_each_other_again() {
-    let mut group = joined_group(1, 6);
+    let mut group = group(1, 6, || 1);
+    group.run_until(SECOND, |_, _| ());
     group.partition([4, 5, 6].map(NodeId));
     group.run_until(SECOND * 30, |_, _| ());
-    publish(&mut group, 1, Some("leader"), "one");
     publish(&mut group, 6, Some("leader"), "six");
     publish(&mut group, 6, None, "hello");
+    group.run_until(SECOND * 31, |_, _| ());
+    publish(&mut group, 1, Some("leader"), "last");
     group.run_until(SECOND * 40, |_, _| ());
     assert!(group.nodes().all(|(_, gossip)| gossip.view().members.len() == 6));
     assert_eq!(known_to_any(&group, &[]).len(), 2);
@@ -166,7 +182,9 @@ fn halves_of_a_network_find_each_other_again() {
         assert_eq!(alarm, None, "{} at {:?}", step.node, step.now);
     });
     assert_complete(&group, 6);
-    assert!(group.nodes().all(|(_, gossip)| gossip.rumours().count() == 2));
+    for (_, gossip) in group.nodes() {
+        assert!(gossip.rumours().map(|rumour| &*rumour.text).eq(["hello", "last"]));
+    }
 }
 
 #[test]
