@@ -1,6 +1,8 @@
 //! The typed client. It goes on to the next node when one fails. A text whose node fails before it
 //! answers is published again, so it may arrive twice.
 
+use std::time::Duration;
+
 use chassis::client::{AnyNode, CallError, request};
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_client::GossipServiceClient;
@@ -9,6 +11,16 @@ use tonic::{Code, Request, Status, Streaming};
 pub use proto::ensemble::gossip::v1::{
     Member, MemberState, PublishResponse as Spread, Rumour, WatchResponse,
 };
+
+/// A node that does not answer a read for this long is frozen or unreachable.
+const SILENCE_LIMIT: Duration = Duration::from_secs(2);
+
+/// Limits one attempt to read, so that there is time for other nodes. A write has no such limit,
+/// because a frozen node may still publish it when it wakes up, over newer values.
+async fn attempt<T>(read: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let silent = |_| Status::unavailable(format!("no answer within {SILENCE_LIMIT:?}"));
+    tokio::time::timeout(SILENCE_LIMIT, read).await.map_err(silent)?
+}
 
 /// A client of the group. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -25,7 +37,7 @@ impl Watch {
     ///
     /// The node has stopped or cannot be reached any more.
     pub async fn next(&mut self) -> Result<WatchResponse, Status> {
-        let ended = || Status::unavailable("the node is stopping; watch another one");
+        let ended = || Status::unavailable("the node is stopping");
         self.0.message().await?.ok_or_else(ended)
     }
 }
@@ -53,7 +65,7 @@ impl Client {
     pub async fn get(&self, key: &str) -> Result<Option<Rumour>, CallError> {
         let call = self.0.call(|channel, left| async move {
             let message = pb::GetRequest { key: key.to_owned() };
-            GossipServiceClient::new(channel).get(request(message, left)).await
+            attempt(GossipServiceClient::new(channel).get(request(message, left))).await
         });
         match call.await {
             Ok(response) => Ok(response.entry),
@@ -70,7 +82,7 @@ impl Client {
     pub async fn list(&self, prefix: &str) -> Result<Vec<Rumour>, CallError> {
         let call = self.0.call(|channel, left| async move {
             let message = pb::ListRequest { prefix: prefix.to_owned() };
-            GossipServiceClient::new(channel).list(request(message, left)).await
+            attempt(GossipServiceClient::new(channel).list(request(message, left))).await
         });
         Ok(call.await?.entries)
     }
@@ -83,7 +95,7 @@ impl Client {
     pub async fn watch(&self, prefix: Option<&str>) -> Result<Watch, CallError> {
         let call = self.0.call(|channel, _| async move {
             let message = pb::WatchRequest { prefix: prefix.map(str::to_owned) };
-            GossipServiceClient::new(channel).watch(Request::new(message)).await
+            attempt(GossipServiceClient::new(channel).watch(Request::new(message))).await
         });
         call.await.map(Watch)
     }
@@ -96,7 +108,7 @@ impl Client {
     pub async fn members(&self) -> Result<Vec<Member>, CallError> {
         let call = self.0.call(|channel, left| async move {
             let message = request(pb::ListMembersRequest {}, left);
-            GossipServiceClient::new(channel).list_members(message).await
+            attempt(GossipServiceClient::new(channel).list_members(message)).await
         });
         Ok(call.await?.members)
     }

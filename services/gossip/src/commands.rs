@@ -1,7 +1,9 @@
 //! `ensemble gossip …`, in the terminal, the shell and the console.
 
+use chassis::channel::reason;
 use chassis::client::AnyNode;
 use clap::{Parser, Subcommand};
+use command::bytes::shown;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, paint};
 use serde_json::{Value, json};
 
@@ -82,6 +84,10 @@ impl Run for Gossip {
             Some(name) => new(&[session.node("gossip-node", name)?.address])?,
             None => session.client("gossip-node", new)?,
         };
+        if matches!(self.action, Action::Send { .. } | Action::Set { .. }) {
+            // A read skips frozen nodes, and the write then uses its connection.
+            client.members().await?;
+        }
         match self.action {
             Action::Send { text } => {
                 let spread = client.publish(None, &text.join(" ")).await?;
@@ -94,7 +100,10 @@ impl Run for Gossip {
             Action::Watch { prefix } => {
                 let mut watch = client.watch(prefix.as_deref()).await?;
                 loop {
-                    let response = watch.next().await?;
+                    let response = watch.next().await.map_err(|status| {
+                        Failure::new(format!("the watch has ended: {}", reason(&status)))
+                            .remedy("run it again to watch another node")
+                    })?;
                     if response.missed > 0 {
                         let missed = format!("{} were left out: too slow", response.missed);
                         session.progress(missed).await;
@@ -102,8 +111,8 @@ impl Run for Gossip {
                     if let Some(rumour) = response.rumour {
                         let author = paint(Colour::BrightBlack, format!("{}:", rumour.author));
                         let key = rumour.key.iter().map(|key| format!("{key} = "));
-                        let text = format!("{author} {}{}", key.collect::<String>(), rumour.text);
-                        session.answer(text, rumour_json(&rumour)).await;
+                        let text = shown((key.collect::<String>() + &rumour.text).as_bytes());
+                        session.answer(format!("{author} {text}"), rumour_json(&rumour)).await;
                     }
                 }
             }
@@ -128,13 +137,16 @@ impl Run for Gossip {
                     session.data(Value::Null).await;
                     return Err(Failure::new(format!("{key}: no such key")).code(MISSING));
                 };
-                session.value(&*entry.text, &entry.text, rumour_json(&entry)).await;
+                session
+                    .value(&*entry.text, shown(entry.text.as_bytes()), rumour_json(&entry))
+                    .await;
             }
             Action::List { prefix } => {
                 let entries = client.list(&prefix).await?;
                 let mut table = Table::new(["KEY", "VALUE", "SET BY"]);
                 for entry in &entries {
-                    table.row([entry.key().into(), (&entry.text).into(), entry.author.into()]);
+                    let (key, text) = (shown(entry.key().as_bytes()), shown(entry.text.as_bytes()));
+                    table.row([key.into(), text.into(), entry.author.into()]);
                 }
                 let all = entries.iter().map(rumour_json).collect::<Vec<_>>();
                 session.answer(table, all).await;

@@ -31,6 +31,8 @@ chassis::settings! {
         k: u32 = "5",
         /// Time between two forwards of a rumour by the same node, in milliseconds.
         round_ms: u64 = "2",
+        /// Mean time between two random words that this node sends, in milliseconds; 0 for none.
+        word_ms: u64 = "0",
     }
 }
 
@@ -100,6 +102,9 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let (inbox, receiver) = Inbox::new();
     let peers = Peers::new(&chassis, identity, inbox.clone());
     let service = Service::new(&chassis, inbox.clone(), peers.clone());
+    if settings.word_ms > 0 {
+        tokio::spawn(service.clone().send_words(Duration::from_millis(settings.word_ms)));
+    }
     let services = Services::default().with(service.server()).with(peers.service());
     let protocol = Gossip::new(config, me, seeds, chassis::seed());
     let driver = drive(node, protocol, service, receiver, chassis.faults.clone());

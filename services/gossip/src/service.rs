@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chassis::peers::{Peer, Peers};
 use chassis::status::invalid;
@@ -12,12 +13,15 @@ use gossip_protocol::{
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_server::{GossipService, GossipServiceServer};
 use protocol::NodeId;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 /// Rumours that wait for a slow watcher before it misses some.
 const WATCH_LIMIT: usize = 1_024;
+const WORDS: [&str; 8] = ["apple", "bridge", "cloud", "drum", "eagle", "forest", "glass", "honey"];
 
 /// The service of a node. Clones share the state.
 #[derive(Clone)]
@@ -70,6 +74,17 @@ impl Service {
 
     pub(crate) fn server(&self) -> GossipServiceServer<Self> {
         GossipServiceServer::new(self.clone())
+    }
+
+    /// Sends random words as a Poisson process: the pauses are exponentially distributed.
+    pub(crate) async fn send_words(self, mean: Duration) {
+        let mut random = StdRng::seed_from_u64(chassis::seed());
+        loop {
+            let pause = tokio::time::sleep(mean.mul_f64((1.0 - random.random::<f64>()).ln().abs()));
+            let word = WORDS[random.random_range(0..WORDS.len())];
+            self.0.callers.ask(|ticket| Request::Publish(ticket, None, word.into())).await;
+            pause.await;
+        }
     }
 
     async fn read(&self, prefix: &str) -> Result<Vec<Rumour>, Status> {

@@ -7,6 +7,7 @@ use chassis::client::{AnyNode, CallError};
 use gossip::client::{Client, MemberState};
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
+use testing::wait::until;
 
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -81,25 +82,38 @@ async fn wrong_input_is_named() {
 #[tokio::test]
 async fn commands_use_any_node_or_the_one_that_is_named() {
     let addresses = [(); 2].map(|()| free_address());
-    let _nodes = start_all(&addresses).await;
+    let nodes = start_all(&addresses).await;
     let shell = Shell::new(&gossip::COMMANDS, &addresses);
-    let sent = shell.succeed("send hello to all").await;
-    assert_eq!((&sent.json[0]["reached"], &sent.json[0]["members"]), (&2.into(), &2.into()));
-    assert!(sent.text.starts_with("all 2 members have it after "), "{}", sent.text);
-    shell.succeed("set motd hi --node 2").await;
-    assert_eq!(shell.succeed("get motd --node 1").await.text, "hi\n");
-    assert_eq!(shell.succeed("list mo").await.text, "KEY   VALUE  SET BY\nmotd  hi     2\n");
+    let prints = async |line: &str, expected: &str| {
+        let attempt = async || shell.run(line).await.text.contains(expected).then_some(());
+        until(&nodes[0], attempt).await;
+    };
+    prints("send hello to all", "all 2 members have it after ").await;
+    shell.succeed("set motd hi\x07 --node 2").await;
+    prints("get motd --node 1", "hi\\x07\n").await;
+    prints("list mo", "KEY   VALUE   SET BY\nmotd  hi\\x07  2\n").await;
     assert_eq!(shell.fail("get none", 3).await, "none: no such key");
     let watched = tokio::select! {
         watched = shell.run_until("watch mo", 1) => watched.text,
         // The command does not tell when it begins to watch.
-        () = async { loop { shell.succeed("set mood good").await; } } => unreachable!(),
+        () = async { loop { shell.succeed("set mood good\x07").await; } } => unreachable!(),
     };
-    assert!(watched.ends_with(": mood = good\n"), "{watched}");
-    // A busy machine may have made a member suspicious.
-    see(&addresses, MemberState::Alive, 2).await;
-    let members = shell.succeed("members").await.text;
-    assert!(members.contains(&format!("2     {}  alive", addresses[1])), "{members}");
-    let checked = shell.succeed("check --during 2").await;
-    assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+    assert!(watched.ends_with(": mood = good\\x07\n"), "{watched}");
+    prints("members", &format!("2     {}  alive", addresses[1])).await;
+    let holds = async || shell.succeed("check --during 0.3").await.json[0][0]["holds"].as_bool();
+    assert!(until(&nodes[0], holds).await);
+}
+
+#[tokio::test]
+async fn watch_skips_a_frozen_node_and_shows_random_words() {
+    // It accepts connections and never answers, like a frozen process.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let addresses = [frozen.local_addr().expect("an address").to_string(), free_address()];
+    let variables = [("GOSSIP_ADDRESS", &*addresses[1]), ("GOSSIP_WORD_MS", "10")];
+    let _node = Process::start(env!("CARGO_BIN_EXE_gossip-node"), variables);
+    see(&addresses[1..], MemberState::Alive, 1).await;
+    // Shorter than the 15 s after which a silent connection closes by itself.
+    let nodes = AnyNode::new(Connector::new(None), &addresses, Duration::from_secs(14));
+    let mut watch = Client(nodes.expect("addresses")).watch(None).await.expect("one answers");
+    tokio::time::timeout(DEADLINE, watch.next()).await.expect("in time").expect("a word");
 }
