@@ -4,6 +4,7 @@ use std::pin::pin;
 
 use chassis::client::AnyNode;
 use clap::Parser;
+use command::bytes::shown;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, paint};
 use serde_json::{Value, json};
 
@@ -149,8 +150,9 @@ async fn print(session: &Session, batch: &WatchResponse, limit: usize) -> usize 
     let mut count = 0;
     for post in &batch.posts {
         let colour = COLOURS[post.name.bytes().map(usize::from).sum::<usize>() % COLOURS.len()];
+        let name = paint(colour, shown(post.name.as_bytes()));
         for text in post.texts.iter().take(limit - count) {
-            let line = format!("{}: {text}", paint(colour, &post.name));
+            let line = format!("{name}: {}", shown(text.as_bytes()));
             let json = json!({ "clock": clock, "node": node, "name": post.name, "text": text });
             session.answer(line, json).await;
             count += 1;

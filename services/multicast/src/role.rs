@@ -5,10 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::channel::is_address;
-use chassis::peers::{Identity, Peer, Peers};
+use chassis::peers::{Hooks, Identity, Peer, Peers};
+use chassis::status::status_with_reason;
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, Multicast};
 use protocol::NodeId;
+use tonic::{Code, Status};
 
 use crate::service::{Handler, Service};
 
@@ -124,6 +126,21 @@ fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
     Ok(nodes.into_values().collect())
 }
 
+/// Rejects links from all other nodes, because the protocol would ignore them.
+struct NodeList(Vec<Peer>);
+
+#[tonic::async_trait]
+impl Hooks<Multicast> for NodeList {
+    async fn verify(&self, peer: &Peer) -> Result<(), Status> {
+        if self.0.iter().any(|node| node.id == peer.id) {
+            return Ok(());
+        }
+        let why = format!("node {} is not listed here: give all nodes the same list", peer.name);
+        let code = Code::FailedPrecondition;
+        Err(status_with_reason("ensemble.multicast", code, "NOT_LISTED", why, []))
+    }
+}
+
 async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let plan = Plan::of(&chassis.environment.read()?)?;
     let me = plan.me.clone();
@@ -138,7 +155,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     });
     let (inbox, receiver) = Inbox::new();
     let identity = Identity { system: "multicast", version: 1, cluster: plan.group, me };
-    let peers = Peers::new(&chassis, identity, inbox.clone());
+    let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), NodeList(plan.nodes.clone()));
     for node in plan.nodes {
         peers.add(node);
     }
