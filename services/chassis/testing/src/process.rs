@@ -3,7 +3,6 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::net::TcpListener;
 use std::os::unix::fs::FileExt as _;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -17,11 +16,17 @@ pub fn free_address() -> String {
     let base = (std::process::id() % 700) as u16 * 30;
     for _ in 0..22_000 {
         let port = 10_000 + (base + NEXT.fetch_add(1, Ordering::Relaxed)) % 22_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        if is_free(port) {
             return format!("127.0.0.1:{port}");
         }
     }
     panic!("no free port");
+}
+
+/// Whether a server can listen on a port of loopback. The probe does not listen itself, because a
+/// process that another test starts at this moment would keep it open for a while.
+pub fn is_free(port: u16) -> bool {
+    chassis::platform::reserve_port(([127, 0, 0, 1], port).into()).is_ok()
 }
 
 /// A process and its log. It is killed when this is dropped. Its standard input closes when this

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,6 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use testing::process::is_free;
 
 /// The timeout of every wait. Only a failure takes so long.
 const DEADLINE: Duration = Duration::from_secs(240);
@@ -71,7 +71,7 @@ pub(crate) fn free_ports(count: usize) -> Vec<u16> {
         let offset = start + NEXT.fetch_add(1, Ordering::Relaxed);
         12_000 + u16::try_from(offset % 10_000).expect("small")
     });
-    let free = candidates.by_ref().filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
+    let free = candidates.by_ref().filter(|port| is_free(*port));
     free.take(count).collect()
 }
 
@@ -223,7 +223,7 @@ impl Site {
         });
         for port in self.ports.iter().chain(&self.console) {
             // Until it runs its program, a new process of another test has copies of open sockets.
-            eventually("its port is free", || TcpListener::bind(("127.0.0.1", *port)).ok());
+            eventually("its port is free", || is_free(*port).then_some(()));
         }
     }
 }

@@ -172,7 +172,8 @@ impl Workload {
         (from..from + count)
             .map(|index| {
                 let length = self.random.random_range(0..=self.longest);
-                let value = (0..length).map(|_| self.random.random::<u8>()).collect::<Vec<_>>();
+                let mut value = vec![0_u8; length];
+                self.random.fill(&mut value[..]);
                 put(index, self.term, &value)
             })
             .collect()
