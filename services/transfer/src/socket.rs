@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_size};
 
 /// The most bytes of a datagram, and of the datagrams that one call sends.
 pub(crate) const LENGTH_LIMIT: usize = 65_507;
@@ -34,16 +35,18 @@ pub(crate) struct Received {
 
 pub(crate) struct Socket {
     socket: UdpSocket,
-    state: UdpSocketState,
+    /// `None` where the system lacks its options, as Wine does. Each datagram then needs a call.
+    state: Option<UdpSocketState>,
     pub(crate) received: Vec<Received>,
 }
 
 impl Socket {
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
-        let state = UdpSocketState::new((&socket).into())?;
+        socket.set_nonblocking(true)?;
+        let state = UdpSocketState::new((&socket).into()).ok();
         // Less is enough to work.
-        let _ = state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER);
-        let _ = state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER);
+        let _ = set_socket_recv_buffer_size(&socket, SOCKET_BUFFER);
+        let _ = set_socket_send_buffer_size(&socket, SOCKET_BUFFER);
         let peer = Peer { address: socket.local_addr()?, local: None };
         let empty = || Received { peer, bytes: vec![0; 1 << 16], length: 0, stride: 1 };
         Ok(Self { socket, state, received: std::iter::repeat_with(empty).take(BUFFERS).collect() })
@@ -51,9 +54,16 @@ impl Socket {
 
     /// Sends datagrams of `stride` bytes each; the last may be shorter. They may be lost.
     pub(crate) fn send(&self, peer: Peer, mut datagrams: &[u8], stride: usize) {
+        let Some(state) = &self.state else {
+            for datagram in datagrams.chunks(stride) {
+                // The protocol notices a loss.
+                let _ = self.socket.send_to(datagram, peer.address);
+            }
+            return;
+        };
         while !datagrams.is_empty() {
             // This number drops to 1 after an error if the system cannot send several at once.
-            let segments = self.state.max_gso_segments();
+            let segments = state.max_gso_segments();
             let length = datagrams.len().min(segments * stride);
             let transmit = Transmit {
                 destination: peer.address,
@@ -62,13 +72,13 @@ impl Socket {
                 segment_size: Some(stride),
                 src_ip: peer.local,
             };
-            match self.state.try_send((&self.socket).into(), &transmit) {
+            match state.try_send((&self.socket).into(), &transmit) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     if !matches!(self.wait(PollFlags::OUT, SEND_LIMIT, None), Ok(true)) {
                         return;
                     }
                 }
-                Err(_) if self.state.max_gso_segments() < segments => (),
+                Err(_) if state.max_gso_segments() < segments => (),
                 // A full queue or a firewall: the datagrams are lost, and the protocol notices.
                 Ok(()) | Err(_) => datagrams = &datagrams[length..],
             }
@@ -80,9 +90,18 @@ impl Socket {
         let mut meta = [RecvMeta::default(); BUFFERS];
         let buffers = self.received.iter_mut().map(|it| IoSliceMut::new(&mut it.bytes));
         let mut buffers = buffers.collect::<Vec<_>>();
-        let count = match self.state.recv((&self.socket).into(), &mut buffers, &mut meta) {
+        let received = match &self.state {
+            Some(state) => state.recv((&self.socket).into(), &mut buffers, &mut meta),
+            None => self.socket.recv_from(&mut buffers[0]).map(|(length, address)| {
+                (meta[0].addr, meta[0].len, meta[0].stride) = (address, length, length);
+                1
+            }),
+        };
+        let count = match received {
             Ok(count) => count,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
+            // Windows reports here that an earlier datagram went to a closed port.
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => 0,
             Err(error) => return Err(error),
         };
         for (received, meta) in self.received.iter_mut().zip(&meta[..count]) {
