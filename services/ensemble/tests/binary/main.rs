@@ -8,4 +8,5 @@ mod prove;
 mod raft;
 mod services;
 mod site;
+mod tasks;
 mod traces;

@@ -132,7 +132,7 @@ impl Reader {
 }
 
 fn exit_code(code: i64) -> Option<i32> {
-    (code >= 0).then_some(code as i32)
+    (code != -1).then_some(code as i32)
 }
 
 /// From a row of the columns [`TASK`].

@@ -150,7 +150,7 @@ impl Transaction<'_> {
             return Ok(());
         }
         let target = label_text(&Labels::from([(WORKER_LABEL.into(), worker.to_owned())]));
-        let parts = "SELECT id FROM tasks WHERE state = 1 AND target = $1 AND parent <> 0";
+        let parts = "SELECT id FROM tasks WHERE state < 2 AND target = $1 AND parent <> 0";
         let mut ended = Vec::new();
         for part in sql!(parts, target).fetch_all(&mut *self.connection).await? {
             ended.extend(self.cancel_queued(part.get(0), "the worker is gone").await?);

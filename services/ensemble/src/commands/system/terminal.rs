@@ -264,7 +264,15 @@ impl Printer {
             }
             match output {
                 None => return Ok(0),
-                Some(Output::Answer(answer)) => self.answer(&answer, terminal.is_shell)?,
+                Some(Output::Answer(answer)) => {
+                    let printed = self.answer(&answer, terminal.is_shell);
+                    // After `| head`, the command ends what it has started, as after Ctrl-C.
+                    if printed.is_err() && running.interrupt() {
+                        let _ =
+                            tokio::time::timeout(terminal.deadline(), running.all(|_| true)).await;
+                    }
+                    printed?;
+                }
                 Some(Output::Status(text)) => {
                     if io::stderr().is_terminal() {
                         clear = "\r\x1b[K";

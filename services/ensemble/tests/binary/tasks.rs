@@ -1,0 +1,28 @@
+//! What the job runner needs of this binary: its allocator, and its terminal.
+
+use std::io::Read as _;
+use std::process::Stdio;
+
+use crate::site::{Site, eventually, free_ports};
+
+#[test]
+fn task_runs_within_a_memory_limit_until_its_reader_is_gone() {
+    let mut site = Site::new();
+    let services = ["MASTER", "REST", "WORKER_1", "WORKER_2", "WORKER_3"];
+    for (service, port) in services.iter().zip(free_ports(services.len())) {
+        site.variables.push((format!("TASKS_{service}_PORT"), port.to_string()));
+    }
+    let masters = "${TASKS_MASTERS:-tasks-master:${TASKS_MASTER_PORT:-50061}}";
+    site.set_beside(masters, "TASKS_MEMORY_MIB: \"256\"");
+    site.up(&["tasks"]);
+    let endless = "while :; do ulimit -H -d; sleep 0.1; done";
+    let mut run = site.command(&["tasks", "--timeout", "60", "run", "--", endless]);
+    let mut run = run.stdout(Stdio::piped()).spawn().expect("started");
+    let mut kibibytes = [0; 6];
+    run.stdout.take().expect("piped").read_exact(&mut kibibytes).expect("output");
+    assert_eq!(&kibibytes, b"262144");
+    eventually("the task is cancelled", || {
+        site.succeed(&["tasks", "--timeout", "60", "list"]).contains("cancelled").then_some(())
+    });
+    run.wait().expect("it ends");
+}
