@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use chassis::platform::replace_file;
 use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
@@ -233,7 +234,7 @@ impl Folder {
         let mut text = serde_json::to_string_pretty(state)?;
         text.push('\n');
         fs::write(&beside, text)
-            .and_then(|()| fs::rename(&beside, &path))
+            .and_then(|()| replace_file(&beside, &path))
             .with_context(|| format!("cannot write {}", path.display()))
     }
 

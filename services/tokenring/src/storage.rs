@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use chassis::platform::open_folder;
+use chassis::platform::{open_folder, replace_file};
 
 /// The file of one node.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl Storage {
             let mut file = File::create(&new)?;
             writeln!(file, "{round}")?;
             file.sync_all()?;
-            fs::rename(&new, &self.path)?;
+            replace_file(&new, &self.path)?;
             // The new name is durable when its folder is.
             open_folder(self.path.parent().unwrap_or(Path::new(".")))?.sync_all()
         };

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chassis::platform::{FileExt as _, free_space, open_folder, refuse_links};
+use chassis::platform::{FileExt as _, free_space, open_folder, refuse_links, replace_file};
 use serde::{Deserialize, Serialize};
 
 /// The longest name that Linux file systems take, in bytes.
@@ -157,7 +157,7 @@ impl Partial {
         self.file.set_len(self.size)?;
         let Some((folder, path)) = self.place else { return Ok(()) };
         self.file.sync_all()?;
-        fs::rename(path, folder.join(name))?;
+        replace_file(&path, &folder.join(name))?;
         open_folder(&folder)?.sync_all()
     }
 

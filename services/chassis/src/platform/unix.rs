@@ -124,6 +124,11 @@ pub fn open_folder(path: &Path) -> io::Result<File> {
     File::open(path)
 }
 
+/// Renames a file over another one.
+pub fn replace_file(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::rename(from, to)
+}
+
 /// Opens no link, and does not wait for a pipe.
 pub fn refuse_links(options: &mut OpenOptions) -> &mut OpenOptions {
     options.custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32)

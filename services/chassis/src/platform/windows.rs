@@ -1,12 +1,13 @@
 //! Windows.
 
-use std::fs::{DirBuilder, File, Metadata, OpenOptions};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
 use std::os::windows::fs::{FileExt as _, OpenOptionsExt as _};
 use std::os::windows::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 use tokio::net::TcpSocket;
 use tokio::signal::windows::{
@@ -14,9 +15,12 @@ use tokio::signal::windows::{
     ctrl_logoff, ctrl_shutdown,
 };
 use win32job::{ExtendedLimitInfo, Job};
+use winsafe::{HPROCESS, co};
 
 use super::{Signal, StopSignal};
 
+/// The exit code of a killed process, as after SIGKILL on Linux.
+pub(super) const KILLED: i32 = 137;
 /// The process has a console of its own, which has no window.
 const CREATE_NO_WINDOW: u32 = 0x0800_0000;
 /// Needed to open a folder.
@@ -91,15 +95,22 @@ pub(super) fn join_new_job() -> io::Result<()> {
 /// There is no such process, or it belongs to another user. [`Signal::Stop`] is not available: a
 /// role can suspend itself with the fault service.
 pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
-    let options: &[&str] = match signal {
-        // A process without a window cannot be asked to end, so it is killed with those that it has
-        // started.
-        Signal::Terminate => &["/T"],
-        Signal::Kill => &[],
-        Signal::Stop | Signal::Continue => return Err(ErrorKind::Unsupported.into()),
-    };
-    let pid = pid.to_string();
-    let output = Command::new("taskkill").args(["/F", "/PID", &pid]).args(options).output()?;
+    match signal {
+        // A process without a window cannot be asked to end.
+        Signal::Terminate => kill_with_descendants(pid),
+        Signal::Kill => HPROCESS::OpenProcess(co::PROCESS::TERMINATE, false, pid)
+            .and_then(|process| process.TerminateProcess(KILLED.cast_unsigned()))
+            .map_err(io_error),
+        Signal::Stop | Signal::Continue => Err(ErrorKind::Unsupported.into()),
+    }
+}
+
+fn io_error(error: co::ERROR) -> io::Error {
+    io::Error::from_raw_os_error(error.raw().cast_signed())
+}
+
+fn kill_with_descendants(pid: u32) -> io::Result<()> {
+    let output = Command::new("taskkill").args(["/F", "/T", "/PID", &pid.to_string()]).output()?;
     let reason = String::from_utf8_lossy(&output.stderr);
     if output.status.success() { Ok(()) } else { Err(io::Error::other(reason.trim())) }
 }
@@ -132,6 +143,23 @@ pub fn open_folder(path: &Path) -> io::Result<File> {
     // Only a folder that is open for writing can be synced.
     let mut options = OpenOptions::new();
     options.read(true).write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path)
+}
+
+/// Renames a file over another one. Windows may refuse while a reader or a virus scanner has one of
+/// them open, so this retries for two seconds.
+#[expect(clippy::disallowed_methods, reason = "Windows does not report when a file is closed")]
+pub fn replace_file(from: &Path, to: &Path) -> io::Result<()> {
+    let in_use = [co::ERROR::ACCESS_DENIED, co::ERROR::SHARING_VIOLATION];
+    let in_use = in_use.map(|error| io_error(error).raw_os_error());
+    for doublings in 0..=10 {
+        match fs::rename(from, to) {
+            Err(error) if in_use.contains(&error.raw_os_error()) => {
+                std::thread::sleep(Duration::from_millis(1 << doublings));
+            }
+            renamed => return renamed,
+        }
+    }
+    fs::rename(from, to)
 }
 
 /// Opens no link, and does not wait for a pipe.
@@ -170,7 +198,7 @@ pub fn write_vectored_at(file: &File, buffers: &[IoSlice<'_>], offset: u64) -> i
 pub fn free_space(path: &Path) -> io::Result<u64> {
     let mut free = 0;
     winsafe::GetDiskFreeSpaceEx(Some(&path.to_string_lossy()), Some(&mut free), None, None)
-        .map_err(|error| io::Error::from_raw_os_error(error.raw().cast_signed()))?;
+        .map_err(io_error)?;
     Ok(free)
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
-use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, open_folder};
+use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, open_folder, replace_file};
 
 const UNFINISHED: &str = ".new";
 const LOCK: &str = "LOCK";
@@ -89,7 +89,7 @@ impl Directory {
             .mode(0o600)
             .open(&unfinished)?;
         let filled = fill(&mut file).and_then(|()| file.sync_all());
-        let renamed = filled.and_then(|()| fs::rename(&unfinished, self.path.join(name)));
+        let renamed = filled.and_then(|()| replace_file(&unfinished, &self.path.join(name)));
         if let Err(error) = renamed {
             // The disk may be full, so the unfinished file should not take up space.
             let _ = fs::remove_file(&unfinished);

@@ -18,7 +18,7 @@ use tokio::process::{Child, ChildStdin};
 
 use super::{CHECK_INTERVAL, Cause, Ended, Event, Launch, Order, Output, PIPE_BYTES, json_line};
 use crate::platform::windows::{
-    detach_from_terminal, end_children_with_this_process, join_new_job,
+    KILLED, detach_from_terminal, end_children_with_this_process, join_new_job,
 };
 use crate::seed::secret;
 use crate::settings::Environment;
@@ -32,8 +32,6 @@ pub const INHERITED: &[&str] =
 pub const HAS_LIMITS: bool = false;
 /// The variable with the name of the pipe for the result.
 const RESULT_PIPE: &str = "GUARDIAN_RESULT_PIPE";
-/// The exit code of a stopped command, as after SIGKILL on Linux.
-const KILLED: i32 = 137;
 
 /// A guardian, as its parent uses it.
 #[derive(Debug)]
@@ -78,7 +76,7 @@ impl Guardian {
     pub async fn next(&mut self, wants_output: bool) -> io::Result<Event> {
         tokio::select! {
             line = self.result.next_line() => Event::from_result(line?),
-            Some(output) = read_either(&mut self.child), if wants_output => Ok(Event::Output(output)),
+            Some(piece) = read_either(&mut self.child), if wants_output => Ok(Event::Output(piece)),
         }
     }
 
