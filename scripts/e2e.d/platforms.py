@@ -6,10 +6,13 @@ import functools
 import os
 import pathlib
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
 
+import cli
+import topology
 from harness import check, expect, until
 
 TOOLS = pathlib.Path("target/tools/bin").resolve()
@@ -67,8 +70,8 @@ class Host:
         self.folder = tempfile.TemporaryDirectory(prefix=f"ensemble-host-{number}-")
         self.process = None
 
-    def run(self, *arguments: str) -> str:
-        """Runs a command that must succeed, and returns its output."""
+    def run(self, *arguments: str, code: int = 0) -> str:
+        """Runs a command that must have this exit code, and returns its output."""
         # In a file, because background processes of Windows keep pipes open.
         with tempfile.TemporaryFile("w+") as screen:
             result = subprocess.run(
@@ -82,7 +85,7 @@ class Host:
             )
             screen.seek(0)
             printed = screen.read()
-        expect(result.returncode == 0, f"{arguments}: {result.returncode}: {printed[-1500:]}")
+        expect(result.returncode == code, f"{arguments}: {result.returncode}: {printed[-1500:]}")
         return printed
 
     def start(self) -> None:
@@ -97,11 +100,40 @@ class Host:
                 stderr=subprocess.STDOUT,
             )
 
+    @contextlib.contextmanager
+    def running(self, system: str):
+        """Runs a system in the background until the end of the block."""
+        try:
+            self.run("up", system, "--detach")
+            yield
+        finally:
+            self.run("down")
+
     def stop(self) -> None:
         """Ends it if it runs."""
         if self.process and self.process.poll() is None:
             self.process.terminate()
             self.process.wait(30)
+
+
+def windows_host() -> Host:
+    """Host 1, with the program for Windows."""
+    program, environment = wine()
+    cargo("build", "--locked", "--package", "ensemble", "--target", WINDOWS)
+    built = pathlib.Path("target", WINDOWS, "debug/ensemble.exe").resolve()
+    return Host(1, [program, str(built)], environment)
+
+
+def with_wine(function):
+    """Skips a check where Wine is missing."""
+
+    def run() -> str:
+        if not wine():
+            return "skipped: Wine is not installed; Debian has it in the package wine64"
+        function()
+        return "with Wine"
+
+    return run
 
 
 def ports_are_free(*ports: int) -> bool:
@@ -120,9 +152,8 @@ def links_for_macos() -> None:
 
 
 @check("Windows: the storage of raft keeps its promises")
-def storage_on_windows() -> str:
-    if not wine():
-        return "skipped: Wine is not installed; Debian has it in the package wine64"
+@with_wine
+def storage_on_windows() -> None:
     program, environment = wine()
     runner = {"CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER": program}
     tests = ["--test", "storage", "--test", "storage_children"]
@@ -137,19 +168,13 @@ def storage_on_windows() -> str:
         **environment,
         **runner,
     )
-    return "with Wine"
 
 
 @check("Windows: host 1 of the overlay works with a host 2 on Linux")
-def overlay_on_two_systems() -> str:
-    if not wine():
-        return "skipped: Wine is not installed; Debian has it in the package wine64"
-    program, environment = wine()
-    cargo("build", "--locked", "--package", "ensemble")
-    cargo("build", "--locked", "--package", "ensemble", "--target", WINDOWS)
-    built = pathlib.Path("target").resolve()
-    windows = Host(1, [program, str(built / WINDOWS / "debug/ensemble.exe")], environment)
-    linux = Host(2, [str(built / "debug/ensemble")], dict(os.environ))
+@with_wine
+def overlay_on_two_systems() -> None:
+    windows = windows_host()
+    linux = Host(2, [str(cli.built())], dict(os.environ))
 
     def complete(what: str) -> None:
         forward = ["overlay", "forward", "--at", LEADER, "hello"]
@@ -169,10 +194,57 @@ def overlay_on_two_systems() -> str:
         expect(ports_are_free(50051, 50052, 50054), "`ensemble down` leaves no process")
         windows.start()
         complete("after a second start")
+        # Wine turns it into Ctrl-C.
+        windows.process.send_signal(signal.SIGINT)
+        expect(windows.process.wait(30) == 0, "Ctrl-C ends `ensemble up` without an error")
+        expect(ports_are_free(50051, 50052, 50054), "Ctrl-C leaves no process")
+        windows.start()
+        complete("after a third start")
         windows.process.kill()
         ended = "a killed `ensemble up` leaves no process"
         until(ended, lambda: ports_are_free(50051, 50052, 50054))
     finally:
         windows.stop()
         linux.stop()
-    return "with Wine"
+
+
+@check("Windows: every system starts, and keeps its word under faults")
+@with_wine
+def systems_on_windows() -> None:
+    windows = windows_host()
+    for system in topology.SYSTEMS:
+        with windows.running(system):
+            windows.run("health")
+        windows.run("prove", system, "--for", "5s")
+
+
+def processes_with(argument: str) -> set[str]:
+    """The ids of the processes that have this argument."""
+    found = set()
+    for path in pathlib.Path("/proc").glob("*/cmdline"):
+        with contextlib.suppress(OSError):
+            if argument.encode() in path.read_bytes().split(b"\0"):
+                found.add(path.parent.name)
+    return found
+
+
+@check("Windows: a task ends with all processes that it has started")
+@with_wine
+def tasks_on_windows() -> None:
+    windows = windows_host()
+    # The count identifies the program, which is a child of the shell.
+    count = str(10_000_000 + os.getpid())
+    endless = f"ping -n {count} 127.0.0.1"
+    with windows.running("tasks"):
+        windows.run("tasks", "submit", "--on", "worker=worker-1", "--", endless)
+        first = until("the task runs", lambda: processes_with(count))
+        windows.run("kill", "tasks-worker-1")
+        until("the task runs again", lambda: processes_with(count) - first)
+        expect(not first & processes_with(count), "the first attempt has outlived its worker")
+        windows.run("tasks", "cancel", "1")
+        until("the cancelled task ends", lambda: not processes_with(count))
+        windows.run("tasks", "run", "--time-limit", "2s", "--", endless, code=137)
+        until("the task ends at its time limit", lambda: not processes_with(count))
+        printed = windows.run("tasks", "run", "--", 'echo "task %TASK_ID%" & exit 7', code=7)
+        expect('"task 3"' in printed, f"the output is {printed!r}")
+        windows.run("tasks", "run", "--", "no-such-program", "x", code=127)
