@@ -98,7 +98,8 @@ async fn serve(mut stream: TcpStream, secret: &str, calls: &mpsc::Sender<Call>) 
         Err(error) => Err(format!("malformed request ({error})")),
     };
     stream.write_all(&serde_json::to_vec(&answer)?).await?;
-    Ok(())
+    // Closing is not enough: on Windows, a service that has just started may have inherited it.
+    Ok(stream.shutdown().await?)
 }
 
 /// Sends a request to the running supervisor and waits until it is accepted.
