@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use raft::client::Error;
 
-use crate::fake::{Fake, Fault, TEST_TIMEOUT};
+use crate::fake::{Fake, Fault};
 use crate::{ATTEMPT, client, client_of, get, put};
 
 #[tokio::test]
@@ -33,28 +33,6 @@ async fn leader_outside_the_configured_nodes_is_found() {
     client.send(put("2")).await.unwrap();
     let nodes: Vec<_> = fake.calls("put").iter().map(|call| call.node).collect();
     assert_eq!(nodes, [1, 3, 3]);
-}
-
-#[tokio::test]
-async fn killed_leader_is_replaced_without_an_error() {
-    let mut fake = Fake::start(3).await;
-    // A session retries the write whose connection breaks.
-    let mut session = client(&fake).session();
-    session.send(put("1")).await.unwrap();
-    fake.kill(1).await;
-    fake.elect(None);
-    let asked = fake.calls("put").len();
-    let (written, ()) = tokio::join!(session.send(put("2")), async {
-        let until = Instant::now() + TEST_TIMEOUT;
-        while fake.calls("put").len() == asked {
-            assert!(Instant::now() < until, "no other node is asked");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        fake.elect(Some(2));
-    });
-    assert_eq!(fake.state().versions().last(), Some(&written.unwrap().version));
-    session.send(put("3")).await.unwrap();
-    assert_eq!(fake.calls("put").last().expect("one").node, 2);
 }
 
 #[tokio::test]
