@@ -97,25 +97,7 @@ impl Run for Gossip {
                 let spread = client.publish(Some(&key), &text).await?;
                 session.answer(describe(&spread), spread_json(&spread)).await;
             }
-            Action::Watch { prefix } => {
-                let mut watch = client.watch(prefix.as_deref()).await?;
-                loop {
-                    let response = watch.next().await.map_err(|status| {
-                        Failure::new(format!("the watch has ended: {}", reason(&status)))
-                            .remedy("run it again to watch another node")
-                    })?;
-                    if response.missed > 0 {
-                        let missed = format!("{} were left out: too slow", response.missed);
-                        session.progress(missed).await;
-                    }
-                    if let Some(rumour) = response.rumour {
-                        let author = paint(Colour::BrightBlack, format!("{}:", rumour.author));
-                        let key = rumour.key.iter().map(|key| format!("{key} = "));
-                        let text = shown((key.collect::<String>() + &rumour.text).as_bytes());
-                        session.answer(format!("{author} {text}"), rumour_json(&rumour)).await;
-                    }
-                }
-            }
+            Action::Watch { prefix } => watch(&client, prefix.as_deref(), session).await?,
             Action::Members => {
                 let members = client.members().await?;
                 let mut table = Table::new(["NODE", "ADDRESS", "STATE"]);
@@ -154,6 +136,27 @@ impl Run for Gossip {
             Action::Check(check) => check.run(session, &PANEL).await?,
         }
         Ok(())
+    }
+}
+
+/// Prints rumours until the node stops.
+async fn watch(client: &Client, prefix: Option<&str>, session: &Session) -> Result<(), Failure> {
+    let mut watch = client.watch(prefix).await?;
+    loop {
+        let response = watch.next().await.map_err(|status| {
+            Failure::new(format!("the watch has ended: {}", reason(&status)))
+                .remedy("run it again to watch another node")
+        })?;
+        if response.missed > 0 {
+            let missed = format!("{} were left out: too slow", response.missed);
+            session.progress(missed).await;
+        }
+        if let Some(rumour) = response.rumour {
+            let author = paint(Colour::BrightBlack, format!("{}:", rumour.author));
+            let key = rumour.key.iter().map(|key| format!("{key} = "));
+            let text = shown((key.collect::<String>() + &rumour.text).as_bytes());
+            session.answer(format!("{author} {text}"), rumour_json(&rumour)).await;
+        }
     }
 }
 
