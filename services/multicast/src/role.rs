@@ -5,14 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::channel::is_address;
-use chassis::peers::{Hooks, Identity, Peer, Peers};
-use chassis::status::status_with_reason;
+use chassis::peers::{Identity, Peer, Peers};
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, Multicast};
 use protocol::NodeId;
-use tonic::{Code, Status};
 
-use crate::service::{Handler, Service};
+use crate::service::{Handler, NodeList, Service};
 
 /// More nodes make each message slower, because all of them acknowledge it.
 const NODES_LIMIT: usize = 15;
@@ -124,21 +122,6 @@ fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
     ensure!(!nodes.is_empty(), "there are no nodes: write NAME=HOST:PORT,…");
     ensure!(nodes.len() <= NODES_LIMIT, "{} nodes; at most {NODES_LIMIT}", nodes.len());
     Ok(nodes.into_values().collect())
-}
-
-/// Rejects links from all other nodes, because the protocol would ignore them.
-struct NodeList(Vec<Peer>);
-
-#[tonic::async_trait]
-impl Hooks<Multicast> for NodeList {
-    async fn verify(&self, peer: &Peer) -> Result<(), Status> {
-        if self.0.iter().any(|node| node.id == peer.id) {
-            return Ok(());
-        }
-        let why = format!("node {} is not listed here: give all nodes the same list", peer.name);
-        let code = Code::FailedPrecondition;
-        Err(status_with_reason("ensemble.multicast", code, "NOT_LISTED", why, []))
-    }
 }
 
 async fn run(chassis: Chassis) -> anyhow::Result<()> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::peers::Peers;
-use chassis::status::invalid;
+use chassis::peers::{Hooks, Peer, Peers};
+use chassis::status::{invalid, status_with_reason};
 use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown};
 use multicast_protocol::{
     Batch, Clock, History, Message, Multicast, Notice, POST_LIMIT, Phase, Post, Request, Stamp,
@@ -18,7 +18,7 @@ use proto::ensemble::multicast::v1::multicast_service_server::{
 use protocol::{Input, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 /// What a node keeps for watchers that are slow or were away, in bytes.
 const HISTORY_LIMIT: usize = 16 << 20;
@@ -292,5 +292,20 @@ impl EffectHandler<Multicast> for Handler {
 
     fn send(&mut self, to: NodeId, message: Message) {
         self.peers.send(to, &message);
+    }
+}
+
+/// Rejects links from all other nodes, because the protocol would ignore them.
+pub(crate) struct NodeList(pub(crate) Vec<Peer>);
+
+#[tonic::async_trait]
+impl Hooks<Multicast> for NodeList {
+    async fn verify(&self, peer: &Peer) -> Result<(), Status> {
+        if self.0.iter().any(|node| node.id == peer.id) {
+            return Ok(());
+        }
+        let why = format!("node {} is not listed here: give all nodes the same list", peer.name);
+        let code = Code::FailedPrecondition;
+        Err(status_with_reason("ensemble.multicast", code, "NOT_LISTED", why, []))
     }
 }
