@@ -205,8 +205,8 @@ impl Membership {
         let down = self.all().filter(|(_, state)| *state == State::Down);
         let targets = down.map(|(id, _)| id.clone()).sample(random, ANNOUNCEMENTS);
         self.run(out, |swim, runtime| {
-            // With a new identity, foca 2.0.0 probes nobody until the next update. None arrives if
-            // all others have restarted meanwhile.
+            // After a change of identity, foca 2.0.0 stops probing until it gets an update. This
+            // empty update resumes the probes, because restarted nodes send no update.
             swim.apply_many(iter::empty(), false, &mut *runtime)?;
             targets.into_iter().try_for_each(|id| swim.announce(id, &mut *runtime))
         });

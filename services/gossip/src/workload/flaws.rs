@@ -146,9 +146,8 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_flaws_are_caught(&crate::WORKLOAD, 1_000);
-        let flawless = |seed| simulate::<Group>(seed, Defect::default());
-        let finding = prove::find(&crate::WORKLOAD, flawless, 0, 10);
-        assert!(finding.is_none(), "{finding:?}");
+        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| {
+            simulate::<Group>(seed, Defect::default())
+        });
     }
 }
