@@ -11,12 +11,8 @@ import topology
 from harness import LONGEST_BUILD, check, expect
 
 LIMIT_BYTES = 10_000_000
-LIMITS_BYTES = {
-    # It has the commands of every system.
-    "ensemble/console": 15_000_000,
-    # It contains SQLite and the client of PostgreSQL.
-    "ensemble/task-master": 12_000_000,
-}
+# The console has the commands of every system.
+LIMITS_BYTES = {"ensemble/console": 15_000_000}
 LABELS = ["title", "description", "source", "version", "revision", "created", "licenses"]
 # They run commands, which need a shell.
 WITH_SHELL = {"ensemble/task-worker"}
