@@ -2,7 +2,6 @@
 
 import functools
 import pathlib
-import subprocess
 
 import topology
 from harness import LONGEST_BUILD
@@ -22,10 +21,3 @@ def built() -> pathlib.Path:
 def ensemble(*arguments: str) -> str:
     """Runs a command that must succeed, and returns its output."""
     return topology.command(str(built()), *arguments)
-
-
-def refused(*arguments: str) -> tuple[int, str]:
-    """Runs a command, and returns its exit code and output."""
-    command = [built(), *arguments]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=topology.TIMEOUT)
-    return result.returncode, result.stdout

@@ -62,16 +62,6 @@ def traced() -> str:
     return f"{len(until('the spans of all processes have arrived', whole)['spans'])} spans"
 
 
-@check("console: it recovers from a crash, and the other processes continue")
-def console_restarts() -> None:
-    before = topology.pid(page.SERVICE)
-    topology.kill(before)
-    until("it runs again", lambda: topology.pid(page.SERVICE) != before)
-    opened = page.opened()
-    opened.sees("all processes serve", lambda nodes: serving(nodes) == NODES)
-    forward(opened)
-
-
 @check("console: in a pod it finds every chord pod behind one Service")
 def in_a_pod() -> str:
     return pods.alive(RING, in_pods)

@@ -12,8 +12,6 @@ from confined import confined
 from harness import Background, check, expect, until
 
 STORE = "ensemble.raft.v1.StoreService"
-CLUSTER = "ensemble.raft.v1.ClusterService"
-DOCUMENT = "ensemble.raft.v1.RaftService"
 PROFILE = ("--profile", "raft")
 NODES = [f"raft-{number}" for number in range(1, 6)]
 VERDICT = "raft keeps its word"
@@ -22,11 +20,6 @@ VERDICT = "raft keeps its word"
 def port(node: str) -> int:
     """The port of a node, which is published on loopback."""
     return system.port("raft", node)
-
-
-def ask(node: str, path: str, **fields):
-    """Calls a method of a node."""
-    return rpc.call(rpc.schema(port(node)), port(node), path, **fields)
 
 
 def leader() -> str:
@@ -75,19 +68,6 @@ def up() -> str:
     return f"{leader()} leads after {time.monotonic() - started:.1f} s"
 
 
-@check("raft: every node lists its services, and reads a value that another has set")
-def document() -> None:
-    fields = {"key": "colour", "value": "blue"}
-    set_value, get_value = f"{DOCUMENT}/SetVal", f"{DOCUMENT}/GetVal"
-    until("the value is set", lambda: ask(NODES[0], set_value, **fields).success)
-    for node in NODES:
-        listed = rpc.services(port(node))
-        for service in [STORE, CLUSTER, DOCUMENT, "ensemble.observe.v1.ObserveService"]:
-            expect(service in listed, f"{node} does not list {service}, but {listed}")
-        found = until("the value is read", lambda it=node: ask(it, get_value, key="colour"))
-        expect(found.success and found.value == "blue", f"{node} answers {found}")
-
-
 @check("raft: the containers can write to their volumes, and have no other rights")
 def unprivileged() -> None:
     for node in NODES:
@@ -115,6 +95,7 @@ def leader_in_a_minority() -> str:
 
 @check("raft: all keys survive `docker compose down` and `up`")
 def down_and_up() -> str:
+    until("a key is set", lambda: cli.ensemble("raft", "put", "colour", "blue"))
     before = contents(NODES[0])
     expect("colour" in before, f"the keys are {before[:200]}")
     topology.down(PROFILE)

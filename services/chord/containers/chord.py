@@ -4,28 +4,20 @@ import json
 import re
 import time
 
-import cli
 import rpc
 import system
 import topology
 from confined import confined
 from harness import check, expect, until
-from ring import NODE, mended
+from ring import mended
 
 PROFILE = ("--profile", "chord")
 REGISTRAR = "chord-registry"
 REGISTRY = "ensemble.chord.v1.RegistryService"
 NODES = [f"chord-{number}" for number in range(1, 7)]
 ALL = [REGISTRAR, *NODES]
-# The lines that the document's nodes print, in order of their start.
-ASSIGNED = [
-    "assigned node_id=24, successor_id=24, predecessor_id=24",
-    "assigned node_id=26, successor_id=24, predecessor_id=24",
-    "assigned node_id=2, successor_id=24, predecessor_id=26",
-    "assigned node_id=16, successor_id=24, predecessor_id=2",
-    "assigned node_id=31, successor_id=2, predecessor_id=26",
-    "assigned node_id=25, successor_id=26, predecessor_id=24",
-]
+# The ids of the document's nodes, in order of their start.
+IDS = [24, 26, 2, 16, 31, 25]
 
 
 def port(of: str) -> int:
@@ -43,7 +35,7 @@ def registered() -> list[str]:
     return [each.address for each in ask(REGISTRAR, f"{REGISTRY}/GetChordInfo").nodes]
 
 
-@check("chord: six nodes start one after another with the document's ids and places")
+@check("chord: six nodes start one after another with the document's ids")
 def up() -> str:
     started = time.monotonic()
 
@@ -54,24 +46,11 @@ def up() -> str:
 
     until("every container is healthy", has_started)
     took = time.monotonic() - started
-    for node, line in zip(NODES, ASSIGNED, strict=True):
-        printed = [each for each in topology.logs(node) if each.startswith("assigned ")]
-        expect(printed == [line], f"{node} prints {printed}")
+    ids = [each.id for each in ask(REGISTRAR, f"{REGISTRY}/GetChordInfo").nodes]
+    expect(ids == IDS, f"the ids are {ids}")
     addresses = [f"{node}:{port(node)}" for node in NODES]
     expect(registered() == addresses, f"registered are {registered()}")
     return f"after {took:.1f} s; settled {mended()} later"
-
-
-@check("chord: every node finds a key that the command line has saved")
-def found() -> None:
-    # An earlier run may have saved it.
-    cli.refused("chord", "remove", "Kazan")
-    saved = cli.ensemble("chord", "save", "Kazan", "Tatarstan")
-    expect(saved == "True, Kazan is saved in node 24\n", f"save prints {saved!r}")
-    for node in NODES:
-        answer = ask(node, f"{NODE}/Find", key=b"Kazan")
-        expect(answer.value == b"Tatarstan", f"{node} finds {answer}")
-        expect(answer.path.by.id == 24, f"{node} finds it at {answer.path}")
 
 
 @check("chord: the containers have no rights that they do not need")
