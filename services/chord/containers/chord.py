@@ -46,10 +46,10 @@ def up() -> str:
 
     until("every container is healthy", has_started)
     took = time.monotonic() - started
-    ids = [each.id for each in ask(REGISTRAR, f"{REGISTRY}/GetChordInfo").nodes]
-    expect(ids == IDS, f"the ids are {ids}")
+    nodes = ask(REGISTRAR, f"{REGISTRY}/GetChordInfo").nodes
+    expect([each.id for each in nodes] == IDS, f"registered are {nodes}")
     addresses = [f"{node}:{port(node)}" for node in NODES]
-    expect(registered() == addresses, f"registered are {registered()}")
+    expect([each.address for each in nodes] == addresses, f"registered are {nodes}")
     return f"after {took:.1f} s; settled {mended()} later"
 
 
