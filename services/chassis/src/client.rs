@@ -185,6 +185,20 @@ impl AnyNode {
     }
 }
 
+/// Limits one attempt of [`AnyNode::call`], so that a frozen node leaves time for the others. That
+/// node may still execute the request when it continues.
+///
+/// # Errors
+///
+/// The call has failed, or the limit has passed.
+pub async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let silent = |_| Status::unavailable(format!("no answer within {limit:?}"));
+    tokio::time::timeout(limit, call).await.map_err(silent)?
+}
+
 /// Creates a request with a timeout.
 pub fn request<T>(message: T, deadline: Duration) -> Request<T> {
     let mut request = Request::new(message);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chassis::client::{AnyNode, CallError, request};
+use chassis::client::{AnyNode, CallError, request, within};
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_client::GossipServiceClient;
 use tonic::{Code, Request, Status, Streaming};
@@ -12,15 +12,9 @@ pub use proto::ensemble::gossip::v1::{
     Member, MemberState, PublishResponse as Spread, Rumour, WatchResponse,
 };
 
-/// A node that does not answer a read for this long is frozen or unreachable.
-const SILENCE_LIMIT: Duration = Duration::from_secs(2);
-
-/// Limits one attempt to read, so that there is time for other nodes. A write has no such limit,
-/// because a frozen node may still publish it when it wakes up, over newer values.
-async fn attempt<T>(read: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let silent = |_| Status::unavailable(format!("no answer within {SILENCE_LIMIT:?}"));
-    tokio::time::timeout(SILENCE_LIMIT, read).await.map_err(silent)?
-}
+/// Limits one attempt to read. A write has no such limit, because a frozen node may still publish
+/// it when it wakes up, over newer values.
+const READ_LIMIT: Duration = Duration::from_secs(2);
 
 /// A client of the group. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -65,7 +59,7 @@ impl Client {
     pub async fn get(&self, key: &str) -> Result<Option<Rumour>, CallError> {
         let call = self.0.call(|channel, left| async move {
             let message = pb::GetRequest { key: key.to_owned() };
-            attempt(GossipServiceClient::new(channel).get(request(message, left))).await
+            within(READ_LIMIT, GossipServiceClient::new(channel).get(request(message, left))).await
         });
         match call.await {
             Ok(response) => Ok(response.entry),
@@ -82,7 +76,7 @@ impl Client {
     pub async fn list(&self, prefix: &str) -> Result<Vec<Rumour>, CallError> {
         let call = self.0.call(|channel, left| async move {
             let message = pb::ListRequest { prefix: prefix.to_owned() };
-            attempt(GossipServiceClient::new(channel).list(request(message, left))).await
+            within(READ_LIMIT, GossipServiceClient::new(channel).list(request(message, left))).await
         });
         Ok(call.await?.entries)
     }
@@ -95,7 +89,7 @@ impl Client {
     pub async fn watch(&self, prefix: Option<&str>) -> Result<Watch, CallError> {
         let call = self.0.call(|channel, _| async move {
             let message = pb::WatchRequest { prefix: prefix.map(str::to_owned) };
-            attempt(GossipServiceClient::new(channel).watch(Request::new(message))).await
+            within(READ_LIMIT, GossipServiceClient::new(channel).watch(Request::new(message))).await
         });
         call.await.map(Watch)
     }
@@ -108,7 +102,7 @@ impl Client {
     pub async fn members(&self) -> Result<Vec<Member>, CallError> {
         let call = self.0.call(|channel, left| async move {
             let message = request(pb::ListMembersRequest {}, left);
-            attempt(GossipServiceClient::new(channel).list_members(message)).await
+            within(READ_LIMIT, GossipServiceClient::new(channel).list_members(message)).await
         });
         Ok(call.await?.members)
     }

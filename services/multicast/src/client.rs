@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use chassis::client::{AnyNode, CallError, request};
+use chassis::client::{AnyNode, CallError, request, within};
 pub use proto::ensemble::multicast::v1 as pb;
 use proto::ensemble::multicast::v1::multicast_service_client::MulticastServiceClient;
 use tokio::time::timeout;
-use tonic::{Request, Status, Streaming};
+use tonic::{Request, Streaming};
 
 /// The size of the texts that are sent with one request, in bytes.
 const REQUEST_LIMIT: usize = 30 << 10;
@@ -88,18 +88,13 @@ impl Author {
             let sent = self.client.0.call(|channel, left| {
                 let message = request(message.clone(), left);
                 async move {
-                    let mut client = MulticastServiceClient::new(channel);
-                    timeout(SILENCE_LIMIT, client.send(message)).await.unwrap_or_else(|_| silent())
+                    within(SILENCE_LIMIT, MulticastServiceClient::new(channel).send(message)).await
                 }
             });
             sent.await?;
         }
         Ok(())
     }
-}
-
-fn silent<T>() -> Result<T, Status> {
-    Err(Status::unavailable(format!("no answer within {SILENCE_LIMIT:?}")))
 }
 
 /// Reads what is delivered.
@@ -123,8 +118,7 @@ impl Watch {
         let stream = self.client.0.call(|channel, _| async move {
             let mut client = MulticastServiceClient::new(channel);
             // The request has no deadline, because the stream lasts.
-            let watching = timeout(SILENCE_LIMIT, client.watch(Request::new(message)));
-            watching.await.unwrap_or_else(|_| silent())
+            within(SILENCE_LIMIT, client.watch(Request::new(message))).await
         });
         self.stream = Some(stream.await?);
         Ok(())
