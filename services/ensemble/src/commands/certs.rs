@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
-use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _};
+use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, replace_file};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
@@ -174,7 +174,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
         let _ = fs::remove_file(&beside);
         let mut file = OpenOptions::new().create_new(true).write(true).mode(mode).open(&beside)?;
         file.write_all(text.as_bytes())?;
-        fs::rename(&beside, path)
+        replace_file(Path::new(&beside), path)
     };
     write().with_context(|| format!("cannot write {}", path.display()))
 }
