@@ -175,7 +175,9 @@ impl Database {
         let connecting = async {
             let mut connection = AnyConnection::connect_with(&self.options).await?;
             if !self.is_shared {
-                let durable = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;";
+                // Without fullfsync, macOS leaves a transaction in the cache of the disk.
+                let durable =
+                    "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON;";
                 sqlx::raw_sql(durable).execute(&mut connection).await?;
             }
             Ok(connection)

@@ -92,7 +92,8 @@ pub fn exit_signal(status: ExitStatus) -> Option<i32> {
 /// shells allow only 1,024 by default.
 pub fn raise_file_limit() {
     let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
+    // macOS reports no maximum, but older versions refuse more than OPEN_MAX.
+    limit.current = limit.maximum.or(limit.current.map(|current| current.max(10_240)));
     // If this fails, the old limit remains and the acceptor handles the errors.
     let _ = setrlimit(Resource::Nofile, limit);
 }
@@ -101,8 +102,11 @@ pub fn raise_file_limit() {
 ///
 /// # Errors
 ///
-/// The port is in use.
+/// The port is in use, or this is macOS, where the server could not listen then.
 pub fn reserve_port(address: SocketAddr) -> io::Result<TcpSocket> {
+    if cfg!(not(target_os = "linux")) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;

@@ -2,7 +2,8 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
+use std::net::TcpListener;
 use std::os::unix::fs::FileExt as _;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -26,7 +27,11 @@ pub fn free_address() -> String {
 /// Whether a server can listen on a port of loopback. The probe does not listen itself, because a
 /// process that another test starts at this moment would keep it open for a while.
 pub fn is_free(port: u16) -> bool {
-    chassis::platform::reserve_port(([127, 0, 0, 1], port).into()).is_ok()
+    let address = ([127, 0, 0, 1], port).into();
+    match chassis::platform::reserve_port(address) {
+        Err(error) if error.kind() == ErrorKind::Unsupported => TcpListener::bind(address).is_ok(),
+        reserved => reserved.is_ok(),
+    }
 }
 
 /// A process and its log. It is killed when this is dropped. Its standard input closes when this

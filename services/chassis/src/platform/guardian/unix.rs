@@ -26,8 +26,9 @@ use super::{CHECK_INTERVAL, Cause, Event, Launch, Order, Output, PIPE_BYTES, jso
 pub const SHELL: &str = "/bin/sh";
 /// The variables that commands inherit.
 pub const INHERITED: &[&str] = &["HOME", "LANG", "LC_ALL", "PATH", "TMPDIR", "TZ", "USER"];
-/// Whether [`Launch::memory`] and [`Launch::processes`] are enforced.
-pub const HAS_LIMITS: bool = true;
+/// Whether [`Launch::memory`] and [`Launch::processes`] are enforced. macOS compares a limit of
+/// memory with the address space, of which every process reserves gigabytes.
+pub const HAS_LIMITS: bool = cfg!(target_os = "linux");
 
 /// The guardians of this process. Locked while one starts, so that it is not taken for an orphan.
 static GUARDIANS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
@@ -280,7 +281,10 @@ impl Current {
             if is_busy != is_timed {
                 is_timed = is_busy;
                 let timeout = is_busy.then_some(CHECK_INTERVAL);
-                orders.get_ref().set_read_timeout(timeout).expect("the interval is not zero");
+                // Fails on macOS if the parent has closed the socket.
+                if orders.get_ref().set_read_timeout(timeout).is_err() {
+                    break;
+                }
             }
         }
         self.state().stop(Cause::Lease, 0);
