@@ -1,7 +1,7 @@
 // Draws what runs where on a time line, with the queue and the throughput. A click on a task shows its
 // output while it runs, and buttons to cancel it or to run it again.
 
-import { element, set, setText, svg, unit, widthOf } from "/page/dom.js";
+import { Keyed, element, field, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { clock, count, some } from "/page/format.js";
 import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
@@ -16,6 +16,13 @@ const COLOURS = { running: "var(--accent)", ended: "var(--good)", failed: "var(-
 
 const runsOf = (view) => [...list(view.history), ...list(view.running)].map(record);
 
+function moveBar(bar, { each, box }) {
+  const state = each.ended === null ? "running" : each.exit_code === 0 ? "ended" : "failed";
+  const name = `task ${number(each.task)}, attempt ${number(each.attempt)}: ${state}`;
+  set(bar, { ...box, fill: COLOURS[state], "aria-label": name });
+  setText(bar.firstChild, name);
+}
+
 export class Drawing {
   constructor(app) {
     this.app = app;
@@ -23,6 +30,14 @@ export class Drawing {
     this.picture = svg("svg.picture#tasks-lanes", {
       role: "group",
       "aria-label": "What the workers ran during the last minute",
+    });
+    this.axes = this.picture.appendChild(svg("g"));
+    // Bars are moved and not replaced, so that they keep the focus and a click that has begun.
+    this.bars = new Keyed(this.picture.appendChild(svg("g")), (_, bar) => this.bar(bar), moveBar);
+    const chooser = element("input#tasks-id", {
+      type: "number",
+      min: 1,
+      onchange: () => chooser.value && this.choose(chooser.value),
     });
     this.title = element("h3#tasks-title");
     this.output = element("pre#tasks-output", {
@@ -50,6 +65,7 @@ export class Drawing {
       "div.stack",
       this.numbers,
       element("div.frame", this.picture),
+      element("div.row", field("Click a task, or enter its id", chooser)),
       this.details,
       element(
         "section",
@@ -110,7 +126,7 @@ export class Drawing {
         { x: at, y, fill: "var(--soft)", "font-size": size * 0.8, "text-anchor": anchor },
         words,
       );
-    const children = [];
+    const [children, bars] = [[], []];
     let y = size;
     for (const [node, view] of workers) {
       const slots = clamp(number(view.slots), 1, 16);
@@ -125,7 +141,9 @@ export class Drawing {
           free.findIndex((until) => until <= each.started),
         );
         free[at] = end;
-        children.push(this.bar(each, x(each.started), x(end), y + at * row, row));
+        const [from, height] = [x(each.started), row - 2];
+        const box = { x: from, y: y + at * row, width: Math.max(3, x(end) - from), height };
+        bars.push([`${each.task}/${each.attempt}`, { each, box }]);
       }
       y += slots * row + size * 0.6;
       children.push(svg("path", { d: `M0 ${y}H${width}`, stroke: "var(--line)" }));
@@ -136,30 +154,23 @@ export class Drawing {
       label(width, y + size, clock(now), "end"),
     );
     set(this.picture, { width, height: y + size * 1.5, viewBox: `0 0 ${width} ${y + size * 1.5}` });
-    this.picture.replaceChildren(...children);
+    this.axes.replaceChildren(...children);
+    this.bars.show(bars);
   }
 
-  bar(each, from, to, y, row) {
-    const state = each.ended === null ? "running" : each.exit_code === 0 ? "ended" : "failed";
-    const name = `task ${number(each.task)}, attempt ${number(each.attempt)}: ${state}`;
+  bar({ each }) {
     const choose = () => this.choose(number(each.task));
     return svg(
       "rect",
       {
-        x: from,
-        y,
-        width: Math.max(3, to - from),
-        height: row - 2,
         rx: 2,
-        fill: COLOURS[state],
         role: "button",
         tabindex: 0,
-        "aria-label": name,
         style: { cursor: "pointer" },
         onclick: choose,
         onkeydown: (event) => event.key === "Enter" && choose(),
       },
-      svg("title", {}, name),
+      svg("title"),
     );
   }
 

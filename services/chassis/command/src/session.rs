@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use chassis::channel::{Connector, is_address};
 use chassis::client::CallError;
+use chassis::platform::{StopSignal, StopSignals};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -68,6 +69,11 @@ pub trait Frontend: Send + Sync + 'static {
     /// Whether more commands follow that use the same clients.
     fn is_shell(&self) -> bool {
         false
+    }
+
+    /// Listens for signals, if this process runs only one command.
+    fn stop_signals(&self) -> Option<StopSignals> {
+        None
     }
 
     /// Starts a program on the user's machine, in the user's terminal.
@@ -141,10 +147,17 @@ impl Session {
         Self { frontend, output, interrupt }
     }
 
-    /// Waits until the user presses Ctrl-C for the first time. Without this, Ctrl-C drops the
-    /// command.
+    /// Waits for the first Ctrl-C, or for SIGTERM. Without this, both end the command at once.
     pub async fn interrupted(&self) {
-        self.interrupt.requested().await;
+        let terminated = async {
+            let mut signals = self.frontend.stop_signals()?;
+            while signals.next().await != StopSignal::Terminate {}
+            Some(())
+        };
+        tokio::select! {
+            () = self.interrupt.requested() => (),
+            Some(()) = terminated => (),
+        }
     }
 
     /// Sends an answer, as text for people and as JSON for programs. Call it repeatedly to stream.

@@ -3,10 +3,12 @@
 use std::io::Read as _;
 use std::process::Stdio;
 
+use chassis::platform::{Signal, send_signal};
+
 use crate::site::{Site, eventually, free_ports};
 
 #[test]
-fn task_runs_within_a_memory_limit_until_its_reader_is_gone() {
+fn task_runs_within_a_memory_limit_until_its_client_is_gone() {
     let mut site = Site::new();
     let services = ["MASTER", "REST", "WORKER_1", "WORKER_2", "WORKER_3"];
     for (service, port) in services.iter().zip(free_ports(services.len())) {
@@ -16,13 +18,21 @@ fn task_runs_within_a_memory_limit_until_its_reader_is_gone() {
     site.set_beside(masters, "TASKS_MEMORY_MIB: \"256\"");
     site.up(&["tasks"]);
     let endless = "while :; do ulimit -H -d; sleep 0.1; done";
-    let mut run = site.command(&["tasks", "--timeout", "60", "run", "--", endless]);
-    let mut run = run.stdout(Stdio::piped()).spawn().expect("started");
-    let mut kibibytes = [0; 6];
-    run.stdout.take().expect("piped").read_exact(&mut kibibytes).expect("output");
-    assert_eq!(&kibibytes, b"262144");
-    eventually("the task is cancelled", || {
-        site.succeed(&["tasks", "--timeout", "60", "list"]).contains("cancelled").then_some(())
-    });
-    run.wait().expect("it ends");
+    for (earlier, is_terminated) in [false, true].into_iter().enumerate() {
+        let mut run = site.command(&["tasks", "--timeout", "60", "run", "--", endless]);
+        let mut run = run.stdout(Stdio::piped()).spawn().expect("started");
+        let (mut output, mut kibibytes) = (run.stdout.take().expect("piped"), [0; 6]);
+        output.read_exact(&mut kibibytes).expect("output");
+        assert_eq!(&kibibytes, b"262144");
+        if is_terminated {
+            send_signal(run.id(), Signal::Terminate).expect("it runs");
+        } else {
+            drop(output);
+        }
+        eventually("the task is cancelled", || {
+            let tasks = site.succeed(&["tasks", "--timeout", "60", "list"]);
+            (tasks.lines().filter(|it| it.contains("cancelled")).count() > earlier).then_some(())
+        });
+        run.wait().expect("it ends");
+    }
 }

@@ -173,6 +173,10 @@ impl Frontend for Terminal {
         self.is_shell
     }
 
+    fn stop_signals(&self) -> Option<StopSignals> {
+        if self.is_shell { None } else { StopSignals::listen().ok() }
+    }
+
     fn start_program(
         &self,
         words: &[OsString],
