@@ -22,6 +22,15 @@ fn trace(console: &Console, id: &str, condition: impl Fn(&[Value]) -> bool) -> V
     })
 }
 
+/// The span of a commit, and that of its request. The client opens a session first, which is
+/// committed too, and may have asked other nodes before.
+fn committed_put(spans: &[Value]) -> Option<(&Value, &Value)> {
+    let puts = || spans.iter().filter(|it| it["name"] == "ensemble.raft.v1.StoreService/Put");
+    let commits = spans.iter().filter(|span| span["name"] == "raft commit");
+    let mut pairs = commits.flat_map(|commit| puts().map(move |put| (commit, put)));
+    pairs.find(|(commit, put)| commit["parent_id"] == put["span_id"])
+}
+
 #[test]
 fn write_in_the_console_creates_one_trace() {
     let mut site = Site::new();
@@ -36,17 +45,16 @@ fn write_in_the_console_creates_one_trace() {
         let appends = spans.iter().filter(|span| span["name"] == "raft append");
         appends.filter_map(|span| span["node"].as_str()).collect::<BTreeSet<_>>().len() == NODES
     };
-    let spans = trace(&console, id, appended);
+    // Each process exports its spans in batches, so they arrive in any order.
+    let spans = trace(&console, id, |spans| {
+        let has_root = spans.iter().any(|span| span["name"] == "raft put");
+        has_root && appended(spans) && committed_put(spans).is_some()
+    });
     let root = &spans[0];
     assert_eq!((&root["name"], &root["service"]), (&json!("raft put"), &json!("console")));
     assert_eq!(root["attributes"]["ensemble.action"], "raft put greeting hello");
     assert!(root["parent_id"].is_null() && root["error"].is_null(), "{root}");
-    // The client opens a session first, and may have asked other nodes before.
-    let puts = || spans.iter().filter(|it| it["name"] == "ensemble.raft.v1.StoreService/Put");
-    let commits = spans.iter().filter(|span| span["name"] == "raft commit");
-    let mut pairs = commits.flat_map(|commit| puts().map(move |put| (commit, put)));
-    let found = pairs.find(|(commit, put)| commit["parent_id"] == put["span_id"]);
-    let (commit, asked) = found.expect("a request and its commit");
+    let (commit, asked) = committed_put(&spans).expect("a request and its commit");
     assert_eq!((&asked["parent_id"], &asked["node"]), (&root["span_id"], &commit["node"]));
     // All processes have the same clock, so the call lies within the command.
     let times = |span: &Value| {
