@@ -1,34 +1,25 @@
-//! A one-way stream of messages to a peer that reconnects with backoff. Messages are dropped when
-//! the queue is full and when the connection breaks. While the link is down, new messages wait for
-//! the next attempt.
+//! A one-way stream of protobuf messages to a peer, for a system whose own service receives them.
+//! Messages are dropped when the queue is full and when the connection ends. While the link is
+//! down, new messages wait for the next attempt.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use prost::Message;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::time::Instant;
-use tokio_stream::Stream;
 use tonic::Status;
 use tracing::{debug, info, warn};
 
 use crate::channel::{Channel, Connector};
+use crate::queue::{Backoff, Outgoing, Queue};
 use crate::traffic::Counter;
 
-const QUEUE_LIMIT: usize = 4096;
-const QUEUE_BYTES_LIMIT: usize = 64 << 20;
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A link to one peer.
 pub struct Link<M> {
-    queue: mpsc::Sender<M>,
-    waiting: Arc<AtomicUsize>,
+    queue: Arc<Mutex<Queue<M>>>,
     nudge: Arc<Notify>,
 }
 
@@ -47,44 +38,40 @@ impl<M: Message + 'static> Link<M> {
         F: Future<Output = Result<(), Status>> + Send,
         T: Future<Output = ()> + Send,
     {
-        let (queue, receiver) = mpsc::channel(QUEUE_LIMIT);
-        let link = Self { queue, waiting: Arc::default(), nudge: Arc::default() };
-        let queue = Arc::new(Mutex::new(receiver));
-        let outgoing = Outgoing { queue, waiting: link.waiting.clone(), sent };
-        let nudge = link.nudge.clone();
+        let link = Self { queue: Arc::new(Mutex::new(Queue::new(sent))), nudge: Arc::default() };
+        // The stream and the task end when the link is dropped.
+        let (queue, nudge) = (Arc::downgrade(&link.queue), link.nudge.clone());
         tokio::spawn(async move {
-            let mut backoff = MIN_BACKOFF;
-            while !outgoing.is_closed() {
-                match connector.connect(&address, CONNECT_DEADLINE).await {
+            let mut backoff = Backoff::default();
+            while queue.strong_count() > 0 {
+                let connected = connector.connect(&address, CONNECT_DEADLINE).await;
+                let outgoing = queue.upgrade()?.lock().expect("no holder panics").take();
+                let since = Instant::now();
+                let has_broken = match connected {
                     Ok(channel) => {
                         info!(%address, "link established");
-                        let connected = Instant::now();
-                        let ended = open(channel, outgoing.clone()).await;
-                        // Resetting the backoff only after a stable connection avoids fast retries
-                        // if the peer accepts connections and then closes them.
-                        if connected.elapsed() >= MAX_BACKOFF {
-                            backoff = MIN_BACKOFF;
-                        }
-                        match ended {
+                        let ended = open(channel, outgoing).await;
+                        match &ended {
                             // The peer stopped normally, so its last responses may still arrive.
                             Ok(()) => info!(%address, "link closed by the peer"),
-                            Err(status) => {
-                                warn!(%address, reason = status.message(), "link broken");
-                                outgoing.discard();
-                                tell_broken().await;
-                            }
+                            Err(error) => warn!(%address, reason = error.message(), "link broken"),
                         }
+                        ended.is_err()
                     }
                     Err(reason) => {
                         debug!(%address, %reason, "no link");
-                        outgoing.discard();
-                        tell_broken().await;
+                        true
                     }
+                };
+                let pause = backoff.after(since.elapsed());
+                queue.upgrade()?.lock().expect("no holder panics").renew();
+                if has_broken {
+                    tell_broken().await;
                 }
-                // A nudge ends the backoff early.
-                let _ = tokio::time::timeout(backoff, nudge.notified()).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                // A nudge ends the pause early.
+                let _ = tokio::time::timeout(pause, nudge.notified()).await;
             }
+            Some(())
         });
         link
     }
@@ -92,61 +79,11 @@ impl<M: Message + 'static> Link<M> {
     /// Queues a message. Returns false if it was dropped because the queue is full.
     pub fn say(&self, message: M) -> bool {
         let length = message.encoded_len();
-        let waiting = self.waiting.fetch_add(length, Ordering::Relaxed);
-        // An empty queue accepts a message of any size.
-        let fits = waiting == 0 || waiting + length <= QUEUE_BYTES_LIMIT;
-        if fits && self.queue.try_send(message).is_ok() {
-            return true;
-        }
-        self.waiting.fetch_sub(length, Ordering::Relaxed);
-        false
+        self.queue.lock().expect("no holder panics").push(message, length)
     }
 
     /// Reconnects without waiting for the backoff, because the peer is known to be alive.
     pub fn nudge(&self) {
         self.nudge.notify_one();
-    }
-}
-
-/// The queued messages as a stream. The queue is kept when a connection ends.
-pub struct Outgoing<M> {
-    queue: Arc<Mutex<mpsc::Receiver<M>>>,
-    waiting: Arc<AtomicUsize>,
-    /// Counts the messages that a connection has taken.
-    sent: Counter,
-}
-
-impl<M> Clone for Outgoing<M> {
-    fn clone(&self) -> Self {
-        let Self { queue, waiting, sent } = self;
-        Self { queue: queue.clone(), waiting: waiting.clone(), sent: sent.clone() }
-    }
-}
-
-impl<M: Message> Outgoing<M> {
-    fn is_closed(&self) -> bool {
-        self.queue.lock().expect("no holder panics").is_closed()
-    }
-
-    /// Drops all queued messages, because they were meant for the broken connection.
-    fn discard(&self) {
-        let mut queue = self.queue.lock().expect("no holder panics");
-        while let Ok(message) = queue.try_recv() {
-            self.waiting.fetch_sub(message.encoded_len(), Ordering::Relaxed);
-        }
-    }
-}
-
-impl<M: Message> Stream for Outgoing<M> {
-    type Item = M;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<M>> {
-        let mut queue = self.queue.lock().expect("no holder panics");
-        let message = std::task::ready!(queue.poll_recv(context));
-        if let Some(message) = &message {
-            self.waiting.fetch_sub(message.encoded_len(), Ordering::Relaxed);
-            self.sent.count();
-        }
-        Poll::Ready(message)
     }
 }

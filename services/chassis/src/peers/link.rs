@@ -6,25 +6,22 @@
 use std::cmp::Reverse;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use prost::bytes::Bytes;
 use protocol::NodeId;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_stream::Stream;
 
 use super::Peer;
+use crate::queue::{Backoff, Queue};
 use crate::traffic::Counter;
 
 /// The last message of a node that stops. All others have a length.
 pub(super) const STOPPING: Bytes = Bytes::new();
-const QUEUE_LIMIT: usize = 4096;
-const QUEUE_BYTES_LIMIT: usize = 64 << 20;
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const REJECTED_PAUSE: Duration = Duration::from_secs(2);
 
 /// A stream between two nodes. The greatest one stays.
@@ -40,26 +37,7 @@ impl StreamId {
     }
 }
 
-/// The messages for one stream. They count as sent when the stream takes them.
-#[derive(Debug)]
-pub(super) struct Outgoing {
-    messages: mpsc::Receiver<Bytes>,
-    queued_bytes: Arc<AtomicUsize>,
-    sent: Counter,
-}
-
-impl Stream for Outgoing {
-    type Item = Bytes;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let message = ready!(self.messages.poll_recv(context));
-        if let Some(message) = &message {
-            self.queued_bytes.fetch_sub(message.len(), Ordering::Relaxed);
-            self.sent.count();
-        }
-        Poll::Ready(message)
-    }
-}
+type Outgoing = crate::Outgoing<Bytes>;
 
 /// The messages for a stream that this node opens. They wait for the end of the handshake, so that
 /// none is lost if the other node rejects the stream in favour of its own.
@@ -111,21 +89,16 @@ pub(super) struct Link {
     pub(super) is_replaced: Arc<AtomicBool>,
     /// How many streams have broken. The other node may not have noticed.
     pub(super) breaks: u64,
-    queue: mpsc::Sender<Bytes>,
-    /// The other end of the queue, until a stream takes it.
-    receiver: Option<mpsc::Receiver<Bytes>>,
-    queued_bytes: Arc<AtomicUsize>,
-    sent: Counter,
+    queue: Queue<Bytes>,
     /// When the next attempt is due.
     retry_at: Option<Instant>,
-    backoff: Duration,
+    backoff: Backoff,
     /// The reason of the last rejection.
     rejection: String,
 }
 
 impl Link {
     pub(super) fn new(peer: Peer, sent: Counter) -> Self {
-        let (queue, receiver) = mpsc::channel(QUEUE_LIMIT);
         Self {
             stream: StreamId { number: 0, opened_by: peer.id },
             peer,
@@ -136,12 +109,9 @@ impl Link {
             process: 0,
             is_replaced: Arc::default(),
             breaks: 0,
-            queue,
-            receiver: Some(receiver),
-            queued_bytes: Arc::default(),
-            sent,
+            queue: Queue::new(sent),
             retry_at: None,
-            backoff: MIN_BACKOFF,
+            backoff: Backoff::default(),
             rejection: String::new(),
         }
     }
@@ -160,30 +130,7 @@ impl Link {
         self.used.store(true, Ordering::Relaxed);
         self.last_push = Instant::now();
         let length = message.len();
-        let queued = self.queued_bytes.fetch_add(length, Ordering::Relaxed);
-        if queued + length <= QUEUE_BYTES_LIMIT && self.queue.try_send(message).is_ok() {
-            return true;
-        }
-        self.queued_bytes.fetch_sub(length, Ordering::Relaxed);
-        false
-    }
-
-    /// Returns the queue for a new stream. A stream that used it before ends after the messages
-    /// that it has already.
-    fn take_queue(&mut self) -> Outgoing {
-        if self.receiver.is_none() {
-            self.renew_queue();
-        }
-        Outgoing {
-            messages: self.receiver.take().expect("there is a receiver"),
-            queued_bytes: self.queued_bytes.clone(),
-            sent: self.sent.clone(),
-        }
-    }
-
-    fn renew_queue(&mut self) {
-        let (queue, receiver) = mpsc::channel(QUEUE_LIMIT);
-        (self.queue, self.receiver, self.queued_bytes) = (queue, Some(receiver), Arc::default());
+        self.queue.push(message, length)
     }
 
     /// How long to wait before the next attempt.
@@ -209,7 +156,7 @@ impl Link {
             return None;
         }
         self.open(process);
-        Some(self.take_queue())
+        Some(self.queue.take())
     }
 
     /// Opens a stream from the other node, unless this one knows a newer one. Also returns whether
@@ -230,7 +177,7 @@ impl Link {
         }
         self.stream = stream;
         self.open(process);
-        Some((self.take_queue(), has_lost))
+        Some((self.queue.take(), has_lost))
     }
 
     fn open(&mut self, process: u64) {
@@ -248,7 +195,7 @@ impl Link {
             return None;
         }
         // The messages were meant for this attempt.
-        self.renew_queue();
+        self.queue.renew();
         if !rejection.is_empty() {
             self.retry_at = Some(Instant::now() + REJECTED_PAUSE);
         }
@@ -260,14 +207,8 @@ impl Link {
         self.is_dialing = false;
         if !self.is_open() {
             self.state = State::Closed;
-            self.retry_at = Some(Instant::now() + self.back_off());
+            self.retry_at = Some(Instant::now() + self.backoff.after(Duration::ZERO));
         }
-    }
-
-    fn back_off(&mut self) -> Duration {
-        let pause = self.backoff;
-        self.backoff = (2 * pause).min(MAX_BACKOFF);
-        pause
     }
 
     /// A stream has ended. Returns whether it was in use.
@@ -277,11 +218,7 @@ impl Link {
             return false;
         }
         self.breaks += u64::from(has_broken);
-        // A peer that accepts links and closes them at once must not be asked all the time.
-        if since.elapsed() >= MAX_BACKOFF {
-            self.backoff = MIN_BACKOFF;
-        }
-        self.retry_at = Some(Instant::now() + self.back_off());
+        self.retry_at = Some(Instant::now() + self.backoff.after(since.elapsed()));
         self.close();
         true
     }
@@ -298,7 +235,7 @@ impl Link {
     pub(super) fn close(&mut self) {
         if self.is_open() {
             self.state = State::Closed;
-            self.renew_queue();
+            self.queue.renew();
         }
     }
 
