@@ -4,6 +4,7 @@
 
 mod export;
 pub(crate) mod span;
+mod view;
 
 use std::fmt;
 use std::io::{self, IsTerminal as _};
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use opentelemetry::KeyValue;
-use opentelemetry::metrics::{Meter, MeterProvider as _};
+use opentelemetry::metrics::{Counter, Meter, MeterProvider as _};
 use opentelemetry::trace::{SpanKind, TracerProvider as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
@@ -32,6 +33,7 @@ use tracing_subscriber::{Layer as _, Registry};
 
 use self::export::Signal;
 pub use self::span::{Span, Spans, decode_trace, encode_trace};
+pub use self::view::{Metric, view_metrics};
 use crate::channel::Connector;
 use crate::logs::{Fields, Logs};
 use crate::settings::{Common, Environment, LogFormat};
@@ -60,6 +62,12 @@ pub mod names {
 
 /// Timeout of the last export when the process ends.
 const FLUSH_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Returns the counter of messages that were dropped on the way to a peer.
+pub fn lost_messages(meter: &Meter) -> Counter<u64> {
+    let description = "Messages that were dropped because the queue of the link was full.";
+    meter.u64_counter(names::LINK_LOST).with_description(description).build()
+}
 
 /// The metrics and traces of this process.
 #[derive(Debug)]

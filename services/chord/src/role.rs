@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use chassis::telemetry::view_metrics;
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, Shutdown, drive};
 use chord_protocol::{Chord, Config, Peer};
 use protocol::NodeId;
@@ -16,7 +17,7 @@ use rand::rngs::StdRng;
 
 use self::plan::{NodeSettings, Plan, RegistrySettings, Source};
 use crate::identity::{Identity, Ring};
-use crate::service::{Node, Registration, Registry, Service};
+use crate::service::{Node, Registration, Registry, Service, metrics};
 
 /// The registry, which assigns ids.
 pub static REGISTRY: Role = Role {
@@ -146,7 +147,6 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let services = service.services(Services::default());
     tokio::spawn(service.clone().leave_on_shutdown(stop));
     tokio::spawn(service.clone().warn_until_joined());
-    let metrics = service.metrics();
     let driver = drive(id, protocol, service.clone(), receiver, chassis.faults.clone());
     let driver = async {
         tokio::select! {
@@ -155,6 +155,6 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         }
     };
     let peers = |name: &str| name.parse().map(NodeId).ok();
-    let seen = move |view| metrics.update(view);
+    let seen = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &metrics::COUNTERS);
     chassis.serve_protocol(&id.0.to_string(), services, inbox, peers, seen, driver).await
 }

@@ -2,7 +2,7 @@
 
 mod guard;
 mod hops;
-mod metrics;
+pub(crate) mod metrics;
 mod node;
 mod refusal;
 mod registration;
@@ -27,7 +27,7 @@ use tracing::{info, warn};
 
 use self::guard::Guard;
 use self::hops::LookupSpans;
-pub(crate) use self::metrics::Metrics;
+use self::metrics::Metrics;
 pub(crate) use self::registration::Registration;
 pub(crate) use self::registry::Registry;
 use crate::identity::Ring;
@@ -61,7 +61,7 @@ struct Shared {
     lookup_spans: LookupSpans,
     events: Events,
     shutdown: Shutdown,
-    metrics: Arc<Metrics>,
+    metrics: Metrics,
     /// Whether it is a member that accepts requests.
     ready: signal::Sender<bool>,
     quitting: signal::Sender<bool>,
@@ -86,7 +86,7 @@ impl Service {
             callers: Callers::new(inbox.clone(), Request::Forget),
             peers: Peers::with_hooks(chassis, identity, inbox.clone(), Guard::new(&node)),
             lookup_spans: LookupSpans::new(&chassis.telemetry),
-            metrics: Arc::new(Metrics::new(&chassis.telemetry.meter())),
+            metrics: Metrics::new(&chassis.telemetry.meter()),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
             ready: signal::Sender::new(false),
@@ -102,10 +102,6 @@ impl Service {
     pub(crate) fn services(&self, services: Services) -> Services {
         let node = NodeServiceServer::new(self.clone());
         services.with_ready(node, self.0.ready.subscribe()).with(self.0.peers.service())
-    }
-
-    pub(crate) fn metrics(&self) -> Arc<Metrics> {
-        self.0.metrics.clone()
     }
 
     /// Warns regularly until the node has joined the ring.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use chassis::telemetry::view_metrics;
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, Switch, drive};
 use protocol::NodeId;
 use raft_protocol::{Config, Configuration, Raft};
@@ -13,7 +14,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use crate::config::{Members, parse_id};
-use crate::service::{Node, Service};
+use crate::service::{Node, Service, metrics};
 use crate::storage::{Owner, Storage};
 
 /// The default file of the founding members.
@@ -186,7 +187,6 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         let seeds = identity.founders.0.into_values().collect();
         tokio::spawn(service.clone().join(seeds, settings.learner == Switch::On));
     }
-    let metrics = service.metrics();
     let driver = drive(identity.me, protocol, service.clone(), receiver, chassis.faults.clone());
     let driver = async {
         tokio::select! {
@@ -195,9 +195,9 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         }
     };
     let peers = |name: &str| parse_id(name).ok();
-    let update_metrics = move |view| metrics.update(view);
+    let seen = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &[]);
     let outcome = chassis
-        .serve_protocol(&identity.me.0.to_string(), services, inbox, peers, update_metrics, driver)
+        .serve_protocol(&identity.me.0.to_string(), services, inbox, peers, seen, driver)
         .await;
     service.close().await;
     outcome

@@ -1,7 +1,7 @@
 //! The gRPC services of a node, and the execution of the protocol's effects.
 
 mod cluster;
-mod metrics;
+pub(crate) mod metrics;
 mod peer;
 mod peers;
 mod refusal;
@@ -26,7 +26,7 @@ use raft_protocol::{
 use tokio::sync::{oneshot, watch as signal};
 use tonic::Status;
 
-pub(crate) use self::metrics::Metrics;
+use self::metrics::Metrics;
 use self::peers::Peers;
 use self::spans::CommandSpans;
 use self::watch::Watchers;
@@ -71,7 +71,7 @@ struct Shared {
     watchers: Watchers,
     events: Events,
     shutdown: Shutdown,
-    metrics: Arc<Metrics>,
+    metrics: Metrics,
     command_spans: CommandSpans,
     callers: Callers<Raft, Outcome>,
     /// Whether a leader is known. The store service is ready only then.
@@ -95,7 +95,7 @@ impl Service {
     ) -> (Self, oneshot::Receiver<anyhow::Error>) {
         let (peers, rejected) = Peers::new(chassis, &node, inbox.clone());
         let shared = Shared {
-            metrics: Arc::new(Metrics::new(&chassis.telemetry.meter())),
+            metrics: Metrics::new(&chassis.telemetry.meter()),
             command_spans: CommandSpans::new(&chassis.telemetry),
             peers,
             node,
@@ -123,10 +123,6 @@ impl Service {
                 self.0.has_leader.subscribe(),
             )
             .with(cluster)
-    }
-
-    pub(crate) fn metrics(&self) -> Arc<Metrics> {
-        self.0.metrics.clone()
     }
 
     async fn submit(&self, request: impl FnOnce(Ticket) -> Request) -> Result<Outcome, Status> {

@@ -1,25 +1,16 @@
 //! The metrics of a node.
 
-use std::sync::{Arc, Mutex};
-
-use chassis::telemetry::names;
+use chassis::telemetry::{Metric, lost_messages};
 use chord_protocol::{Refusal, View};
 use opentelemetry::KeyValue;
-use opentelemetry::metrics::{AsyncInstrument, Counter, Meter};
+use opentelemetry::metrics::{Counter, Meter};
 
-use super::locked;
-
-/// Instruments that report the last view of the node.
 pub(crate) struct Metrics {
-    last_view: Arc<Mutex<Option<View>>>,
     lost: Counter<u64>,
     refused: Counter<u64>,
 }
 
-/// A metric from a view: name, description, value.
-type Metric = (&'static str, &'static str, fn(&View) -> u64);
-
-const GAUGES: [Metric; 11] = [
+pub(crate) const GAUGES: [Metric<View>; 11] = [
     ("ensemble.chord.member", "1 if the node is a member of the ring, else 0.", |view| {
         u64::from(view.phase == "member")
     }),
@@ -47,7 +38,7 @@ const GAUGES: [Metric; 11] = [
     ("ensemble.chord.lookups", "Lookups in progress.", |view| view.lookups as u64),
 ];
 
-const COUNTERS: [Metric; 7] = [
+pub(crate) const COUNTERS: [Metric<View>; 7] = [
     ("ensemble.chord.performed", "Completed operations of clients of this node.", |view| {
         view.totals.performed
     }),
@@ -65,36 +56,11 @@ const COUNTERS: [Metric; 7] = [
 
 impl Metrics {
     pub(crate) fn new(meter: &Meter) -> Self {
-        let last_view: Arc<Mutex<Option<View>>> = Arc::default();
-        let observe = |value: fn(&View) -> u64| {
-            let last = last_view.clone();
-            move |instrument: &dyn AsyncInstrument<u64>| {
-                if let Some(view) = &*locked(&last) {
-                    instrument.observe(value(view), &[]);
-                }
-            }
-        };
-        for (name, description, value) in GAUGES {
-            let gauge = meter.u64_observable_gauge(name).with_description(description);
-            gauge.with_callback(observe(value)).build();
-        }
-        for (name, description, value) in COUNTERS {
-            let counter = meter.u64_observable_counter(name).with_description(description);
-            counter.with_callback(observe(value)).build();
-        }
-        let lost = meter
-            .u64_counter(names::LINK_LOST)
-            .with_description("Messages that were dropped because the queue of the link was full.")
-            .build();
         let refused = meter
             .u64_counter("ensemble.chord.refused")
             .with_description("Rejected requests by reason.")
             .build();
-        Self { last_view, lost, refused }
-    }
-
-    pub(crate) fn update(&self, view: View) {
-        *locked(&self.last_view) = Some(view);
+        Self { lost: lost_messages(meter), refused }
     }
 
     /// Counts a message that was dropped because its link was full. The receiver is not a label,

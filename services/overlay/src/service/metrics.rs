@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use chassis::telemetry::names;
+use chassis::telemetry::lost_messages;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Meter};
 use overlay_protocol::{Totals, View};
@@ -29,7 +29,6 @@ impl Metrics {
         let gauge = |name, about| meter.u64_gauge(name).with_description(about).build();
         let counter = |name, about| meter.u64_counter(name).with_description(about).build();
         let queue_wait = meter.f64_gauge("ensemble.overlay.queue.wait").with_unit("s");
-        let lost = "Messages that were dropped because the queue of the link was full.";
         let alive = "1 if heartbeats of the neighbour arrive, else 0.";
         Self {
             active: gauge("ensemble.overlay.active", "Active requests."),
@@ -37,7 +36,7 @@ impl Metrics {
             queue_wait: queue_wait.with_description("Age of the oldest queued request.").build(),
             alive: gauge("ensemble.overlay.neighbour.alive", alive),
             requests: counter("ensemble.overlay.requests", "Requests by outcome."),
-            lost: counter(names::LINK_LOST, lost),
+            lost: lost_messages(meter),
             counted: Mutex::default(),
         }
     }

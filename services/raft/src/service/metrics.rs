@@ -1,29 +1,21 @@
 //! The metrics of a node.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::telemetry::names;
+use chassis::telemetry::{Metric, lost_messages};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, Meter};
 use protocol::NodeId;
 use raft_protocol::{Refusal, View};
 
-use super::lock;
-
-/// The gauges show the latest view of the protocol.
 #[derive(Debug)]
 pub(crate) struct Metrics {
-    view: Arc<Mutex<Option<View>>>,
     lost: Counter<u64>,
     refused: Counter<u64>,
     synced: Histogram<f64>,
 }
 
-/// The name, the description and the value of a gauge.
-type Gauge = (&'static str, &'static str, fn(&View) -> u64);
-
-const GAUGES: [Gauge; 11] = [
+pub(crate) const GAUGES: [Metric<View>; 11] = [
     ("ensemble.raft.term", "The current term.", |view| view.term.0),
     ("ensemble.raft.leads", "1 if the node is the leader, else 0.", |view| {
         u64::from(view.leader == Some(view.id))
@@ -43,23 +35,6 @@ const GAUGES: [Gauge; 11] = [
 
 impl Metrics {
     pub(crate) fn new(meter: &Meter) -> Self {
-        let view: Arc<Mutex<Option<View>>> = Arc::default();
-        for (name, description, value) in GAUGES {
-            let last = view.clone();
-            meter
-                .u64_observable_gauge(name)
-                .with_description(description)
-                .with_callback(move |observer| {
-                    if let Some(view) = &*lock(&last) {
-                        observer.observe(value(view), &[]);
-                    }
-                })
-                .build();
-        }
-        let lost = meter
-            .u64_counter(names::LINK_LOST)
-            .with_description("Messages that were dropped because the queue of the link was full.")
-            .build();
         let refused = meter
             .u64_counter("ensemble.raft.refused")
             .with_description("Rejected requests by reason.")
@@ -69,11 +44,7 @@ impl Metrics {
             .with_unit("s")
             .with_description("Time to make records durable.")
             .build();
-        Self { view, lost, refused, synced }
-    }
-
-    pub(crate) fn update(&self, view: View) {
-        *lock(&self.view) = Some(view);
+        Self { lost: lost_messages(meter), refused, synced }
     }
 
     pub(super) fn count_lost_message(&self, peer: NodeId) {
