@@ -305,13 +305,14 @@ fn help(role: &Role) -> String {
 
 /// Adds the remedy to an error of `bind`.
 pub(crate) fn listen_error(address: SocketAddr, error: &io::Error) -> anyhow::Error {
+    let reserved = format!("{}; choose another port", platform::RESERVED_PORTS);
     let remedies = [
         (
             io::ErrorKind::AddrInUse,
             "another process uses this port; stop it, or choose another port",
         ),
         (io::ErrorKind::AddrNotAvailable, "no interface of this machine has this address"),
-        (io::ErrorKind::PermissionDenied, "ports below 1024 need root; choose another port"),
+        (io::ErrorKind::PermissionDenied, reserved.as_str()),
     ];
     let remedy = remedies.iter().find(|(kind, _)| *kind == error.kind());
     let remedy = remedy.map_or("choose another address with CHASSIS_LISTEN", |(_, remedy)| remedy);

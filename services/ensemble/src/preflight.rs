@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use chassis::platform::{RESERVED_PORTS, add_address_command};
 use tokio::time::{Instant, sleep};
 
 use crate::topology::{MountedPath, Plan, Unit};
@@ -64,6 +65,9 @@ async fn wait_until_free(
         let owner = match TcpListener::bind(address) {
             Ok(_) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::AddrInUse => PortOwner::of(port),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                bail!("cannot listen on {address}: {RESERVED_PORTS}{}", remedy(unit, address));
+            }
             Err(error) => {
                 return Err(error).with_context(|| format!("cannot listen on {address}"));
             }
@@ -113,8 +117,8 @@ pub(crate) fn host(number: u32, address: &str) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => bail!(
             "host {number} has the address {address}, which no interface of this machine has: set \
              {variable} to an address of this machine, with the same value on every machine \
-             (`{variable}=… ensemble up --host {number}`), or add it \
-             (`sudo ip address add {address}/24 dev INTERFACE`)"
+             (`{variable}=… ensemble up --host {number}`), or add it (`{}`)",
+            add_address_command(address)
         ),
         Err(error) => Err(error).with_context(|| format!("host {number}: address {address}")),
     }

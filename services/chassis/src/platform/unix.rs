@@ -98,6 +98,17 @@ pub fn raise_file_limit() {
     let _ = setrlimit(Resource::Nofile, limit);
 }
 
+/// Why a process may not listen on a free port.
+pub const RESERVED_PORTS: &str = "ports below 1024 need root";
+
+/// The command that gives this machine another address.
+pub fn add_address_command(address: &str) -> String {
+    match cfg!(target_os = "linux") {
+        true => format!("sudo ip address add {address}/24 dev INTERFACE"),
+        false => format!("sudo ifconfig INTERFACE alias {address}/24"),
+    }
+}
+
 /// Keeps a port from outgoing connections of other processes. A server can still listen on it.
 ///
 /// # Errors

@@ -123,6 +123,15 @@ pub fn exit_signal(_: ExitStatus) -> Option<i32> {
 /// Windows has no low limit.
 pub fn raise_file_limit() {}
 
+/// Why a process may not listen on a free port.
+pub const RESERVED_PORTS: &str =
+    "Windows reserves the ports that `netsh interface ipv4 show excludedportrange tcp` lists";
+
+/// The command that gives this machine another address.
+pub fn add_address_command(address: &str) -> String {
+    format!("netsh interface ipv4 add address INTERFACE {address}/24")
+}
+
 /// Fails always: here a server cannot listen on a port that another socket has.
 pub fn reserve_port(_: SocketAddr) -> io::Result<TcpSocket> {
     Err(ErrorKind::Unsupported.into())

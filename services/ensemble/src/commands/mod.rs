@@ -146,6 +146,8 @@ impl Cli {
         if let Some(Command::Role(arguments)) = self.command {
             return role::run(arguments);
         }
+        // The supervisor keeps several files open for each service, and macOS allows 256.
+        chassis::platform::raise_file_limit();
         let environment = Environment::of_process();
         let palette = Palette::of_stdout(&environment);
         let context = Context { file: self.file, environment, palette };

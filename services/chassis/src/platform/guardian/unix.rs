@@ -341,6 +341,10 @@ impl Current {
         let status = child.wait()?;
         // After SIGTERM the rest of the group has the same grace as the command.
         while matches!(waitpgid(group, WaitOptions::empty()), Ok(_) | Err(Errno::INTR)) {}
+        if cfg!(not(target_os = "linux")) {
+            // Only Linux lets a process adopt orphans and wait for them.
+            let _ = kill_process_group(group, Signal::KILL);
+        }
         self.state().group = None;
         if !matches!(wait(WaitOptions::NOHANG), Err(Errno::CHILD)) {
             end_orphans(&[])?;
