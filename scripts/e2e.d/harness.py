@@ -37,16 +37,18 @@ class Check:
     function: Callable[[], str | None]
     # `start`: the following checks need it. `end`: no other check can follow it.
     phase: str | None
+    seconds: int
 
 
 CHECKS: list[Check] = []
 
 
-def check(description: str, phase: str | None = None):
+def check(description: str, phase: str | None = None, builds: bool = False):
     """Declares a check. Its function may return figures to print, and raises when it fails."""
 
     def declare(function: Callable[[], str | None]) -> Callable[[], str | None]:
-        CHECKS.append(Check(description, function, phase))
+        seconds = LONGEST_BUILD if builds or phase == "start" else LONGEST_CHECK
+        CHECKS.append(Check(description, function, phase, seconds))
         return function
 
     return declare
@@ -184,7 +186,7 @@ def run(word: str | None, keep: bool) -> int:
 def run_check(each: Check) -> str | None:
     """Runs a check, prints the result, and returns the reason if it failed."""
     started = time.monotonic()
-    signal.alarm(LONGEST_BUILD if each.phase == "start" else LONGEST_CHECK)
+    signal.alarm(each.seconds)
     try:
         figures = each.function()
         seconds = time.monotonic() - started

@@ -13,10 +13,8 @@ import tempfile
 
 import cli
 import topology
-from harness import check, expect, until
+from harness import LONGEST_BUILD, check, expect, until
 
-TOOLS = pathlib.Path("target/tools/bin").resolve()
-MACOS = ["aarch64-apple-darwin", "x86_64-apple-darwin"]
 WINDOWS = "x86_64-pc-windows-gnu"
 # Both hosts of the overlay are on this machine, with an address each.
 HOSTS = {"HOST_1": "127.0.0.2", "HOST_2": "127.0.0.3"}
@@ -33,7 +31,7 @@ __declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE data, SIZE_T length) {
 
 def cargo(*arguments: str, **environment: str) -> str:
     """Runs cargo, and returns its output."""
-    variables = {**os.environ, "PATH": f"{TOOLS}:{os.environ['PATH']}", **environment}
+    variables = {**os.environ, **environment}
     result = subprocess.run(
         ["cargo", *arguments], env=variables, capture_output=True, text=True, timeout=3600
     )
@@ -145,10 +143,9 @@ def ports_are_free(*ports: int) -> bool:
     return True
 
 
-@check("macOS: everything links")
+@check("macOS: everything links", builds=True)
 def links_for_macos() -> None:
-    for target in MACOS:
-        cargo("zigbuild", "--locked", "--package", "ensemble", "--target", target)
+    topology.command("scripts/release", "macos-arm64", "macos-x86_64", seconds=LONGEST_BUILD)
 
 
 @check("Windows: the storage of raft keeps its promises")
