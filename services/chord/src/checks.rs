@@ -37,7 +37,6 @@ struct Node {
 #[derive(Debug)]
 pub(crate) struct ChordChecks {
     nodes: BTreeMap<String, Node>,
-    rest_ms: u64,
     last_change: Time,
     /// Whether there were observations since the last judgement.
     has_new_observations: bool,
@@ -49,18 +48,9 @@ pub(crate) struct ChordChecks {
 
 impl Default for ChordChecks {
     fn default() -> Self {
-        Self::new(REST_MS)
-    }
-}
-
-impl ChordChecks {
-    /// `rest_ms` is how long the ring must be stable before it is judged: at least 120 times the
-    /// longest `CHORD_STABILISE_MS` of its nodes.
-    fn new(rest_ms: u64) -> Self {
-        let rest = format!("After {} s without changes", rest_ms.div_ceil(1_000));
+        let rest = format!("After {} s without changes", REST_MS.div_ceil(1_000));
         Self {
             nodes: BTreeMap::new(),
-            rest_ms,
             last_change: Time::default(),
             has_new_observations: false,
             one_ring: Verdict::new(
@@ -129,7 +119,7 @@ impl Checks for ChordChecks {
 
     fn tick(&mut self, time: Time, _: &Processes) {
         let Time { at, steady } = time;
-        let rests = |since: u64| since.saturating_add(self.rest_ms) <= steady;
+        let rests = |since: u64| since.saturating_add(REST_MS) <= steady;
         if !self.has_new_observations || !rests(self.last_change.steady) {
             return;
         }

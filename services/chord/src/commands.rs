@@ -7,8 +7,6 @@ mod nodes;
 mod ring;
 mod survey;
 
-use std::time::Duration;
-
 use clap::{Parser, Subcommand};
 use command::{Commands, Failure, Run, Session};
 
@@ -85,7 +83,6 @@ impl Run for Chord {
 struct Ring<'a> {
     session: &'a Session,
     client: Client,
-    deadline: Duration,
     /// The registry that the user named.
     registry: Option<Node>,
 }
@@ -96,14 +93,14 @@ impl<'a> Ring<'a> {
         let client = |addresses: &[String]| Client::new(connector, addresses, deadline);
         let Some(address) = registry else {
             let client = session.client("chord-node", client)?;
-            return Ok(Self { session, client, deadline, registry: None });
+            return Ok(Self { session, client, registry: None });
         };
         let registry = Node::new(connector.clone(), &address, deadline);
         let registry = registry.map_err(explained("--registry"))?;
         let nodes = registry.registered().await.map_err(explained("--registry"))?;
         let addresses = nodes.iter().take(ENDPOINTS_LIMIT).map(|node| node.address.to_string());
         let client = client(&addresses.collect::<Vec<_>>()).map_err(explained("--registry"))?;
-        Ok(Self { session, client, deadline, registry: Some(registry) })
+        Ok(Self { session, client, registry: Some(registry) })
     }
 
     /// The registry that the user named, or the one of this topology.
@@ -116,7 +113,7 @@ impl<'a> Ring<'a> {
     }
 
     fn node_at(&self, address: &str) -> Result<Node, Error> {
-        Node::new(self.session.connector().clone(), address, self.deadline)
+        Node::new(self.session.connector().clone(), address, self.session.deadline())
     }
 
     /// The node with this id, this service or this `HOST:PORT`.

@@ -25,7 +25,6 @@ use tokio::sync::watch as signal;
 use tonic::Status;
 use tracing::{info, warn};
 
-use self::guard::Guard;
 use self::hops::LookupSpans;
 use self::metrics::Metrics;
 pub(crate) use self::registration::Registration;
@@ -39,6 +38,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
 /// How often a node warns that it has not joined yet.
 const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
+#[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) me: Peer,
     pub(crate) ring: Ring,
@@ -84,7 +84,7 @@ impl Service {
         let identity = Identity { system, version: VERSION, cluster, me };
         Self(Arc::new(Shared {
             callers: Callers::new(inbox.clone(), Request::Forget),
-            peers: Peers::with_hooks(chassis, identity, inbox.clone(), Guard::new(&node)),
+            peers: Peers::with_hooks(chassis, identity, inbox.clone(), node.clone()),
             lookup_spans: LookupSpans::new(&chassis.telemetry),
             metrics: Metrics::new(&chassis.telemetry.meter()),
             events: chassis.events.clone(),

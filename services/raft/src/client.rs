@@ -214,9 +214,7 @@ impl Client {
     pub fn session(&self) -> Session {
         Session::new(self.clone())
     }
-}
 
-impl Client {
     fn new_deadline(&self) -> Instant {
         Instant::now() + self.options.deadline
     }

@@ -54,11 +54,8 @@ pub(crate) struct Node {
     pub(crate) faults: Option<Faults>,
 }
 
-enum Outcome {
-    Answered(Answer, Index),
-    Done,
-    Refused(Refusal),
-}
+/// The answer of the store and its applied index; `None` for a request that is not for the store.
+type Outcome = Option<(Answer, Index)>;
 
 /// All services of one node. Clones share their state.
 #[derive(Clone)]
@@ -73,7 +70,7 @@ struct Shared {
     shutdown: Shutdown,
     metrics: Metrics,
     command_spans: CommandSpans,
-    callers: Callers<Raft, Outcome>,
+    callers: Callers<Raft, Result<Outcome, Refusal>>,
     /// Whether a leader is known. The store service is ready only then.
     has_leader: signal::Sender<bool>,
     /// Committed configurations that `record_identities` has not processed yet.
@@ -125,10 +122,15 @@ impl Service {
             .with(cluster)
     }
 
-    async fn submit(&self, request: impl FnOnce(Ticket) -> Request) -> Result<Outcome, Status> {
+    async fn submit(
+        &self,
+        route: Route,
+        request: impl FnOnce(Ticket) -> Request,
+    ) -> Result<Outcome, Status> {
         self.check_membership()?;
         match tokio::time::timeout(REQUEST_TIMEOUT, self.0.callers.ask(request)).await {
-            Ok(outcome) => outcome.ok_or_else(shutting_down),
+            Ok(Some(outcome)) => outcome.map_err(|refusal| self.refusal_status(refusal, route)),
+            Ok(None) => Err(shutting_down()),
             Err(_) => Err(Status::deadline_exceeded(
                 "no answer in time; the request may have been executed",
             )),
@@ -136,11 +138,7 @@ impl Service {
     }
 
     async fn change_cluster(&self, change: Change, route: Route) -> Result<(), Status> {
-        match self.submit(|ticket| Request::Administer(ticket, change, route)).await? {
-            Outcome::Done => Ok(()),
-            Outcome::Refused(refusal) => Err(self.refusal_status(refusal, route)),
-            Outcome::Answered(..) => Err(unexpected_response()),
-        }
+        self.submit(route, |ticket| Request::Administer(ticket, change, route)).await.map(drop)
     }
 
     async fn view(&self) -> Result<View, Status> {
@@ -264,13 +262,13 @@ impl EffectHandler<Raft> for Service {
     fn notify(&mut self, notice: Notice) {
         match notice {
             Notice::Answered(ticket, answer, index) => {
-                self.0.callers.settle(ticket, Outcome::Answered(answer, index));
+                self.0.callers.settle(ticket, Ok(Some((answer, index))));
             }
             Notice::Refused(ticket, refusal) => {
                 self.0.metrics.count_refusal(&refusal);
-                self.0.callers.settle(ticket, Outcome::Refused(refusal));
+                self.0.callers.settle(ticket, Err(refusal));
             }
-            Notice::Done(ticket) => self.0.callers.settle(ticket, Outcome::Done),
+            Notice::Done(ticket) => self.0.callers.settle(ticket, Ok(None)),
             Notice::Logged(index, trace) => self.0.command_spans.logged(index, trace),
             Notice::Committed(index) => self.0.command_spans.committed(index),
             Notice::History(ticket, history, applied) => {

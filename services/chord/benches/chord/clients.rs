@@ -18,7 +18,7 @@ use testing::bench::{load::Tally, peer::ROUTED_ANSWER, rounds::Rounds};
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::cluster::{Cluster, Kind, NODES};
+use super::cluster::{Cluster, NODES};
 
 /// The number of clients that save the keys before anything is measured.
 const FILLERS: usize = 64;
@@ -32,6 +32,8 @@ pub(super) enum Work {
     Find,
     /// Save new keys.
     Save,
+    /// Send requests through the relay.
+    Relay,
 }
 
 /// The nodes that a request passed, in order, as digits of a number in base 8 that start at 1.
@@ -54,16 +56,12 @@ impl Path {
     }
 }
 
-#[derive(Clone, Debug)]
-enum Connection {
-    Ours(NodeServiceClient<Channel>),
-    Relay(OverlayNodeClient<Channel>),
-}
-
 /// One connection to each of six nodes, which all clients share.
 #[derive(Clone, Debug)]
 pub(super) struct Clients {
-    connections: Vec<Connection>,
+    nodes: Vec<NodeServiceClient<Channel>>,
+    /// The same connections, for [`Work::Relay`].
+    relays: Vec<OverlayNodeClient<Channel>>,
     addresses: [String; NODES],
     /// The keys to find.
     keys: Arc<[Bytes]>,
@@ -74,15 +72,13 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) async fn connect(cluster: &Cluster, keys: Arc<[Bytes]>) -> anyhow::Result<Self> {
         let addresses = cluster.addresses.map(|address| address.to_string());
-        let (connector, mut connections) = (Connector::new(None), Vec::with_capacity(NODES));
+        let (connector, mut nodes, mut relays) = (Connector::new(None), Vec::new(), Vec::new());
         for address in &addresses {
             let channel = connector.connect(address, CONNECT_DEADLINE).await?;
-            connections.push(match cluster.kind {
-                Kind::Ours => Connection::Ours(NodeServiceClient::new(channel)),
-                Kind::Relay => Connection::Relay(OverlayNodeClient::new(channel)),
-            });
+            nodes.push(NodeServiceClient::new(channel.clone()));
+            relays.push(OverlayNodeClient::new(channel));
         }
-        Ok(Self { connections, addresses, keys, paths: Arc::default() })
+        Ok(Self { nodes, relays, addresses, keys, paths: Arc::default() })
     }
 
     /// Sets the paths of the next requests to the paths of these answers.
@@ -142,28 +138,25 @@ impl Clients {
     /// Sends one request, and checks the answer.
     async fn request(&mut self, work: Work, random: &mut StdRng) -> Result<Path, Status> {
         let node = random.random_range(0..NODES);
-        match (&mut self.connections[node], work) {
-            (Connection::Ours(_), Work::Save) => self.save(node, key(random)).await,
-            (Connection::Ours(client), Work::Find) => {
+        match work {
+            Work::Save => self.save(node, key(random)).await,
+            Work::Find => {
                 let key = self.keys.choose(random).expect("there are keys").clone();
                 let request = pb::FindRequest { key, ..pb::FindRequest::default() };
-                let answer = client.find(request).await?.into_inner();
+                let answer = self.nodes[node].find(request).await?.into_inner();
                 match answer.value {
                     Some(value) if value == ROUTED_ANSWER.as_bytes() => self.path(answer.path),
                     _ => Err(Status::internal("a key does not have the value that was saved")),
                 }
             }
-            (Connection::Relay(_), _) => self.relay(random).await,
+            Work::Relay => self.relay(random).await,
         }
     }
 
     async fn save(&mut self, node: usize, key: Bytes) -> Result<Path, Status> {
-        let Connection::Ours(client) = &mut self.connections[node] else {
-            return Err(Status::internal("a relay stores nothing"));
-        };
         let value = Bytes::from_static(ROUTED_ANSWER.as_bytes());
         let request = pb::SaveRequest { key, value, ..pb::SaveRequest::default() };
-        let answer = client.save(request).await?.into_inner();
+        let answer = self.nodes[node].save(request).await?.into_inner();
         match answer.saved {
             true => self.path(answer.path),
             false => Err(Status::internal("a new key exists already")),
@@ -177,10 +170,8 @@ impl Clients {
         let mut nodes = path.reversed().collect::<Vec<_>>();
         let first = nodes.pop().expect("a path has a node");
         let hops = nodes.iter().map(usize::to_string).collect();
-        let Connection::Relay(client) = &mut self.connections[first] else {
-            return Err(Status::internal("our nodes take no paths"));
-        };
-        let answer = client.forward(documents::Request { payload, hops }).await?.into_inner();
+        let request = documents::Request { payload, hops };
+        let answer = self.relays[first].forward(request).await?.into_inner();
         match answer.result == ROUTED_ANSWER && answer.hops.len() == path.len() {
             true => Ok(path),
             false => Err(Status::internal("the relay did not follow the path")),

@@ -15,18 +15,9 @@ const BITS: &str = "8";
 /// r: the copies of each key beside the first.
 pub(super) const REPLICAS: usize = 3;
 
-/// Whose processes they are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// `chord-node` with its default settings.
-    Ours,
-    Relay,
-}
-
 /// Six processes. Dropping this kills them.
 #[derive(Debug)]
 pub(super) struct Cluster {
-    pub(super) kind: Kind,
     /// Only ours have a registry.
     pub(super) registry: Option<Process>,
     pub(super) processes: Vec<Process>,
@@ -42,8 +33,7 @@ impl Cluster {
         let mut registry = start("registry", binary, [registrar.to_string(), BITS.into()])?;
         registry.serving(registrar, POLL_INTERVAL).await?;
         let addresses = free_addresses();
-        let (kind, processes) = (Kind::Ours, Vec::new());
-        let mut cluster = Self { kind, registry: Some(registry), processes, addresses };
+        let mut cluster = Self { registry: Some(registry), processes: Vec::new(), addresses };
         for (index, address) in addresses.iter().enumerate() {
             let binary = env!("CARGO_BIN_EXE_chord-node");
             let arguments = [registrar.to_string(), address.to_string()];
@@ -58,8 +48,7 @@ impl Cluster {
     /// Starts a relay in which each process can forward to each.
     pub(super) async fn relay() -> anyhow::Result<Self> {
         let addresses: [_; NODES] = free_addresses();
-        let mut cluster =
-            Self { kind: Kind::Relay, registry: None, processes: Vec::new(), addresses };
+        let mut cluster = Self { registry: None, processes: Vec::new(), addresses };
         for address in addresses {
             // Its name is its address, as in the paths of our nodes.
             let (name, next) = (address.to_string(), addresses.into());

@@ -5,7 +5,6 @@
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::load::Tally;
 use testing::bench::rounds::Rounds;
-use testing::bench::spread::Spread;
 
 use super::Pace;
 use super::clients::{Clients, Path, Work, keys};
@@ -27,13 +26,13 @@ pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
     let mut sections = Vec::new();
     for count in CLIENTS {
         relay_clients.follow(&clients.run(Work::Find, count, pace.warm_up, 0).await?);
-        relay_clients.run(Work::Find, count, pace.warm_up, 0).await?;
+        relay_clients.run(Work::Relay, count, pace.warm_up, 0).await?;
         let mut rounds = Rounds::new(&ours.processes);
         let mut peer = Rounds::new(&relay.processes);
         for _ in 0..pace.rounds {
             clients.round(&mut rounds, Work::Find, count, pace.round).await?;
             relay_clients.follow(rounds.last().expect("a round has just ended"));
-            relay_clients.round(&mut peer, Work::Find, count, pace.round).await?;
+            relay_clients.round(&mut peer, Work::Relay, count, pace.round).await?;
         }
         sections.push(section(count, &rounds, &peer));
     }
@@ -44,9 +43,7 @@ fn section(clients: usize, ours: &Rounds, peer: &Rounds) -> Section {
     let title =
         format!("find a value of 64 bytes through a random node of six, clients: {clients}");
     let mut section = Section::new(title, "a bare tonic relay with the same paths");
-    let ratio = Spread::of_ratios(&ours.rates(), &peer.rates());
-    let rate = Figure::new("finds", "a second", ours.rate()).against(peer.rate());
-    section.add(rate.by_rounds(ratio).goal(GOAL));
+    section.add(ours.beside(peer, "finds").goal(GOAL));
     let (sum, peer_sum) = (ours.sum(), peer.sum());
     let shares = SHARES.map(|(_, share)| share);
     let latencies = sum.latency_ms(shares).into_iter().zip(peer_sum.latency_ms(shares));

@@ -1,7 +1,7 @@
 //! `ensemble chord check`: asks every node for its state and checks the guarantees of the ring.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use chord_protocol::{Audit, Circle, Id, Member};
 use command::Failure;
@@ -55,8 +55,7 @@ impl Arguments {
         let audit = Audit::new(circle, members.clone().map(|state| member(state)));
         let judge = |id, title, evidence: Vec<String>| {
             let mut verdict = Verdict::new(id, title);
-            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-            verdict.judge(now, evidence);
+            verdict.judge(command::watch::now(), evidence);
             verdict.guarantee()
         };
         let mut one_ring = audit.one_ring();

@@ -175,15 +175,12 @@ impl Canvas {
         let mut text = String::new();
         for row in &self.rows {
             let end = row.iter().rposition(drawn).map_or(left, |last| last + 1);
-            let mut rest = &row[left..end];
-            while let Some((_, colour)) = rest.first() {
-                let same = rest.iter().take_while(|cell| cell.1 == *colour).count();
-                let part: String = rest[..same].iter().map(|cell| cell.0).collect();
-                match colour {
-                    Some(colour) => text += &paint(*colour, part),
+            for run in row[left..end].chunk_by(|one, next| one.1 == next.1) {
+                let part: String = run.iter().map(|cell| cell.0).collect();
+                match run[0].1 {
+                    Some(colour) => text += &paint(colour, part),
                     None => text += &part,
                 }
-                rest = &rest[same..];
             }
             text.push('\n');
         }

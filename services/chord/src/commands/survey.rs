@@ -147,5 +147,5 @@ impl Crawl {
 }
 
 fn deadline(ring: &Ring<'_>) -> Duration {
-    ring.deadline.min(PATIENCE)
+    ring.session.deadline().min(PATIENCE)
 }

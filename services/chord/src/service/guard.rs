@@ -1,32 +1,18 @@
 //! Checks the identity of a node that opens a link to this one.
 
-use std::sync::Arc;
-
 use chassis::peers::{self, Hooks};
 use chord_protocol::{Chord, Peer, Request};
 use tonic::{Code, Status};
 
+use super::Node;
 use super::refusal::status_with_reason;
-use super::{Node, Registration};
-use crate::identity::Ring;
 use crate::wire;
 
-pub(super) struct Guard {
-    ring: Ring,
-    registry: Option<Arc<Registration>>,
-}
-
-impl Guard {
-    pub(super) fn new(node: &Node) -> Self {
-        Self { ring: node.ring.clone(), registry: node.registry.clone() }
-    }
-}
-
 #[tonic::async_trait]
-impl Hooks<Chord> for Guard {
+impl Hooks<Chord> for Node {
     /// The id must be that of the address, or the registry must have assigned it.
     async fn verify(&self, peer: &peers::Peer) -> Result<(), Status> {
-        let Self { ring, registry } = self;
+        let Self { ring, registry, .. } = self;
         let id = wire::place("id", peer.id.0, ring.circle)?;
         let address = wire::address("address", &peer.address)?;
         let reject =

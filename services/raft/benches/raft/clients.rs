@@ -1,6 +1,5 @@
 //! Clients in a closed loop: each sends its next request as soon as the last one is answered.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -10,7 +9,6 @@ use rand::{Rng as _, SeedableRng as _};
 use testing::bench::load::Tally;
 use tokio::task::JoinSet;
 
-use super::cluster::Kind;
 use super::connection::{Connection, Work};
 
 /// The number of keys, so large that two clients seldom use the same one.
@@ -21,20 +19,9 @@ const FILL_DEADLINE: Duration = Duration::from_secs(300);
 
 /// The connections that all clients of a cluster share.
 #[derive(Debug)]
-pub(super) struct Clients(Vec<Connection>);
+pub(super) struct Clients(pub(super) Vec<Connection>);
 
 impl Clients {
-    pub(super) async fn connect(
-        kind: Kind,
-        addresses: impl Iterator<Item = SocketAddr>,
-    ) -> anyhow::Result<Self> {
-        let mut all = Vec::new();
-        for address in addresses {
-            all.push(Connection::open(kind, address).await?);
-        }
-        Ok(Self(all))
-    }
-
     /// Sends requests for random keys for this long. Later answers do not count.
     pub(super) async fn run(
         &self,

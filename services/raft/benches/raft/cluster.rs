@@ -140,8 +140,9 @@ impl<'a> Cluster<'a> {
         command.args(["--initial-cluster-state", "new"]);
     }
 
-    pub(super) async fn clients(&self, nodes: &[usize]) -> anyhow::Result<Clients> {
-        Clients::connect(self.kind, nodes.iter().map(|&node| self.addresses[node])).await
+    pub(super) fn clients(&self, nodes: &[usize]) -> Clients {
+        let connection = |&node: &usize| Connection::lazy(self.kind, self.addresses[node]);
+        Clients(nodes.iter().map(connection).collect())
     }
 
     /// Sends a put to these nodes in turn until one acknowledges it. Returns when that was.

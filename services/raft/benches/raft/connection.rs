@@ -45,14 +45,9 @@ pub(super) enum Connection {
 impl Connection {
     /// Connects at the first request, and again after the connection is lost.
     pub(super) fn lazy(kind: Kind, address: SocketAddr) -> Self {
-        Self::new(kind, endpoint(address).connect_lazy())
-    }
-
-    pub(super) async fn open(kind: Kind, address: SocketAddr) -> anyhow::Result<Self> {
-        Ok(Self::new(kind, endpoint(address).connect().await?))
-    }
-
-    fn new(kind: Kind, channel: Channel) -> Self {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"));
+        let endpoint = endpoint.expect("an address makes a URI");
+        let channel = endpoint.tcp_nodelay(true).connect_timeout(CONNECT_DEADLINE).connect_lazy();
         match kind {
             Kind::Ours => Self::Ours {
                 store: StoreServiceClient::new(channel.clone()),
@@ -119,10 +114,4 @@ impl Connection {
             }
         })
     }
-}
-
-fn endpoint(address: SocketAddr) -> Endpoint {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"));
-    let endpoint = endpoint.expect("an address makes a URI");
-    endpoint.tcp_nodelay(true).connect_timeout(CONNECT_DEADLINE)
 }

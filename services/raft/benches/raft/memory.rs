@@ -34,7 +34,7 @@ async fn idle_and_full(setup: &Setup, kind: Kind, pace: Pace) -> anyhow::Result<
     let (mut cluster, _) = Cluster::start(setup, kind).await?;
     tokio::time::sleep(pace.idle).await;
     let idle = largest_memory(&cluster.processes)?;
-    cluster.clients(&[0, 1, 2]).await?.fill(pace.keys).await?;
+    cluster.clients(&[0, 1, 2]).fill(pace.keys).await?;
     cluster.agreed_leader().await?;
     Ok([idle, largest_memory(&cluster.processes)?])
 }

@@ -3,7 +3,6 @@
 
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::rounds::Rounds;
-use testing::bench::spread::Spread;
 
 use super::Pace;
 use super::clients::{Clients, KEYS};
@@ -45,7 +44,7 @@ pub(super) async fn measure(setup: &Setup, pace: Pace) -> anyhow::Result<Vec<Sec
         let mut clusters = Vec::new();
         for kind in [Kind::Ours, Kind::Etcd] {
             let (mut cluster, _) = Cluster::start(setup, kind).await?;
-            cluster.clients(&[0, 1, 2]).await?.fill(KEYS).await?;
+            cluster.clients(&[0, 1, 2]).fill(KEYS).await?;
             let leader = cluster.agreed_leader().await?;
             clusters.push((cluster, leader));
         }
@@ -53,8 +52,8 @@ pub(super) async fn measure(setup: &Setup, pace: Pace) -> anyhow::Result<Vec<Sec
         for target in [Target::All, Target::Leader] {
             for (cluster, leader) in &clusters {
                 let clients = match target {
-                    Target::All => cluster.clients(&[0, 1, 2]).await?,
-                    Target::Leader => cluster.clients(&[*leader]).await?,
+                    Target::All => cluster.clients(&[0, 1, 2]),
+                    Target::Leader => cluster.clients(&[*leader]),
                 };
                 let (kind, rounds) = (cluster.kind, Rounds::new(&cluster.processes));
                 sides.push(Side { kind, target, clients, rounds });
@@ -88,11 +87,7 @@ fn section(title: String, sides: &[Side], (goal, aim): (f64, f64)) -> Section {
     };
     for (target, name) in [(Target::All, "to all"), (Target::Leader, "to the leader")] {
         let pair = [rounds(Kind::Ours, target), rounds(Kind::Etcd, target)];
-        let [ours, peer] = pair.map(Rounds::rate);
-        let [rates, peer_rates] = pair.map(Rounds::rates);
-        let ratio = Spread::of_ratios(&rates, &peer_rates);
-        let figure = Figure::new(format!("{name}: rate"), "a second", ours);
-        let figure = figure.against(peer).by_rounds(ratio);
+        let figure = pair[0].beside(pair[1], &format!("{name}: rate"));
         section.add(match target {
             Target::All => figure.goal(Goal::RatioAtLeast(goal)).aim(Goal::RatioAtLeast(aim)),
             Target::Leader => figure,

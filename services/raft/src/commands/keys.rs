@@ -140,13 +140,11 @@ impl Keys {
     pub(super) async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
         match self {
             Self::Put { key, new, lease, only } => {
-                let (condition, value) = (only.condition(session)?, value(session, &new).await?);
-                put_if(session, client, &key, value, lease, condition).await
+                put_if(session, client, &key, &new, lease, only).await
             }
             Self::Cas { key, expected, new } => {
                 let only = Only { if_absent: false, if_version: None, if_value: Some(expected) };
-                let (condition, value) = (only.condition(session)?, value(session, &new).await?);
-                put_if(session, client, &key, value, None, condition).await
+                put_if(session, client, &key, &new, None, only).await
             }
             Self::Delete { key, only } => {
                 let (bytes, condition) = (session.bytes(&key)?.into(), only.condition(session)?);
@@ -190,10 +188,11 @@ async fn put_if(
     session: &Session,
     client: &Client,
     key: &str,
-    value: Vec<u8>,
+    new: &str,
     lease: Option<u64>,
-    condition: Option<pb::Condition>,
+    only: Only,
 ) -> Result<(), Failure> {
+    let (condition, value) = (only.condition(session)?, value(session, new).await?);
     let (bytes, value) = (session.bytes(key)?.into(), value.into());
     let request = pb::PutRequest { key: bytes, value, lease, condition, ..<_>::default() };
     written(session, key, "set", once(client, request).await.map_err(failure(key))?).await

@@ -9,11 +9,11 @@ use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_client::ClusterServiceClient;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterService;
 use protocol::NodeId;
-use raft_protocol::{Change, Member, MemberView, Request, Standing, View};
+use raft_protocol::{Change, Member, MemberView, Request, Route, Standing, View};
 use tonic::{Code, Response, Status};
 
 use super::refusal::status_with_reason;
-use super::{Outcome, Service, route, unexpected_response};
+use super::{Service, route};
 use crate::wire;
 
 /// How long a node may take to answer before it is added.
@@ -148,10 +148,7 @@ impl ClusterService for Service {
         &self,
         _: tonic::Request<pb::TakeSnapshotRequest>,
     ) -> Result<Response<pb::TakeSnapshotResponse>, Status> {
-        match self.submit(Request::Compact).await? {
-            Outcome::Done => (),
-            Outcome::Answered(..) | Outcome::Refused(_) => return Err(unexpected_response()),
-        }
+        self.submit(Route::Here, Request::Compact).await?;
         let last = self.view().await?.snapshot;
         let written = self.0.node.storage.snapshot_written(last).await;
         written.map_err(|error| Status::internal(format!("{error:#}")))?;

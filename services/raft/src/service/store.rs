@@ -18,7 +18,7 @@ use tokio_stream::Stream;
 use tonic::{Code, Response, Status};
 
 use super::refusal::status_with_reason;
-use super::{Outcome, Service, route, unexpected_response};
+use super::{Service, route, unexpected_response};
 use crate::wire;
 use crate::wire::entry::millis;
 
@@ -35,11 +35,8 @@ impl Service {
     ) -> Result<Answer, Status> {
         let ordinal = ordinal.map(wire::entry::decode_ordinal).transpose()?;
         let command = Command { ordinal, action, trace: Span::current().trace() };
-        match self.submit(|ticket| Request::Propose(ticket, command, route)).await? {
-            Outcome::Answered(answer, _) => check_answer(answer),
-            Outcome::Refused(refusal) => Err(self.refusal_status(refusal, route)),
-            Outcome::Done => Err(unexpected_response()),
-        }
+        let outcome = self.submit(route, |ticket| Request::Propose(ticket, command, route)).await?;
+        check_answer(outcome.ok_or_else(unexpected_response)?.0)
     }
 
     /// Returns the answer to a query, and the applied index that it reflects.
@@ -48,11 +45,9 @@ impl Service {
             true => Request::Peek(ticket, query),
             false => Request::Read(ticket, query, route),
         };
-        match self.submit(request).await? {
-            Outcome::Answered(answer, applied) => Ok((check_answer(answer)?, applied.0)),
-            Outcome::Refused(refusal) => Err(self.refusal_status(refusal, route)),
-            Outcome::Done => Err(unexpected_response()),
-        }
+        let outcome = self.submit(route, request).await?;
+        let (answer, applied) = outcome.ok_or_else(unexpected_response)?;
+        Ok((check_answer(answer)?, applied.0))
     }
 
     pub(super) async fn put_value(&self, put: pb::PutRequest) -> Result<pb::PutResponse, Status> {

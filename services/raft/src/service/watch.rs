@@ -43,10 +43,10 @@ struct Watcher {
     queued_bytes: Arc<AtomicUsize>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct Watchers {
-    all: Arc<Mutex<BTreeMap<Ticket, Watcher>>>,
-    last_sent: Arc<AtomicU64>,
+    all: Mutex<BTreeMap<Ticket, Watcher>>,
+    last_sent: AtomicU64,
 }
 
 impl Watchers {

@@ -1,8 +1,7 @@
 //! Snapshots: files with a frame for each piece, and a last frame with their count.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -33,56 +32,29 @@ fn header(origin: Origin, (index, term): (Index, Term)) -> Header {
     Header { kind: KIND, origin, name: [index.0, term.0] }
 }
 
-struct FrameWriter<'a> {
-    file: &'a mut File,
-    header: Header,
-    offset: u64,
-    number: u64,
-    frame: Vec<u8>,
-    unsynced: usize,
-}
-
-impl FrameWriter<'_> {
-    fn add(&mut self, piece: &Piece) -> io::Result<()> {
-        self.number += 1;
-        self.frame.resize(FRAME_HEADER, 0);
-        let piece = encode_piece(piece);
-        piece.encode(&mut self.frame).expect("memory grows as it must");
-        self.write(self.number)
-    }
-
-    fn finish(mut self) -> io::Result<()> {
-        self.frame.resize(FRAME_HEADER, 0);
-        self.frame.extend_from_slice(&self.number.to_le_bytes());
-        self.write(END)
-    }
-
-    fn write(&mut self, number: u64) -> io::Result<()> {
-        self.header.seal(self.offset, number, &mut self.frame);
-        self.file.write_all(&self.frame)?;
-        self.offset += self.frame.len() as u64;
-        self.unsynced += self.frame.len();
-        if self.unsynced >= SYNC_BYTES {
-            self.file.sync_data()?;
-            self.unsynced = 0;
-        }
-        self.frame.clear();
-        Ok(())
-    }
-}
-
 pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) -> io::Result<()> {
     directory.create(&name(snapshot.last), |file| {
         let header = header(origin, snapshot.last);
         file.write_all(&header.encode())?;
-        let offset = Header::LENGTH as u64;
-        let mut writer =
-            FrameWriter { file, header, offset, number: 0, frame: Vec::new(), unsynced: 0 };
-        writer.add(&Piece::Configuration(snapshot.configuration.clone()))?;
-        for part in snapshot.store.parts() {
-            writer.add(&Piece::Store(part))?;
+        let (mut offset, mut count, mut unsynced) = (Header::LENGTH as u64, 0_u64, 0);
+        let mut frame = vec![0; FRAME_HEADER];
+        let members = Piece::Configuration(snapshot.configuration.clone());
+        for piece in [members].into_iter().chain(snapshot.store.parts().map(Piece::Store)) {
+            count += 1;
+            encode_piece(&piece).encode(&mut frame).expect("memory grows as it must");
+            header.seal(offset, count, &mut frame);
+            file.write_all(&frame)?;
+            offset += frame.len() as u64;
+            unsynced += frame.len();
+            if unsynced >= SYNC_BYTES {
+                file.sync_data()?;
+                unsynced = 0;
+            }
+            frame.truncate(FRAME_HEADER);
         }
-        writer.finish()
+        frame.extend_from_slice(&count.to_le_bytes());
+        header.seal(offset, END, &mut frame);
+        file.write_all(&frame)
     })?;
     Ok(())
 }
@@ -132,5 +104,5 @@ pub(super) fn read(
     }
     let configuration = configuration.ok_or_else(|| damage("it has no members".into()))?;
     let store = assembly.finish().map_err(|reason| damage(reason.into()))?;
-    Ok(Snapshot { last, configuration: Arc::clone(&configuration), store })
+    Ok(Snapshot { last, configuration, store })
 }

@@ -76,7 +76,7 @@ pub(super) fn run(shared: &SharedWriter, mut jobs: mpsc::Receiver<Job>) {
         let mut guard = shared.lock().expect("no holder panics");
         let Some(writer) = guard.as_mut() else { return };
         writer.execute(job);
-        if writer.should_stop() {
+        if writer.closing.is_some() && !writer.writing_snapshot {
             break;
         }
     }
@@ -140,10 +140,6 @@ impl Writer {
             }
             Job::Close(done) => self.closing = Some(done),
         }
-    }
-
-    fn should_stop(&self) -> bool {
-        self.closing.is_some() && !self.writing_snapshot
     }
 
     fn stop(mut self) {

@@ -4,12 +4,7 @@ use std::fs;
 
 use raft_protocol::{Index, Record};
 
-use super::model::{Model, Recovered, Workload, copy, files, open, put, snapshot, written};
-
-/// The index of the state that the storage has recovered.
-fn recovered_state(states: &[Model], recovered: &Recovered) -> Option<usize> {
-    states.iter().rposition(|model| model.matches(recovered))
-}
+use super::model::{Model, Workload, copy, files, open, put, snapshot, written};
 
 #[tokio::test]
 async fn torn_write_keeps_all_durable_records() {
@@ -59,7 +54,7 @@ async fn torn_write_keeps_all_durable_records() {
         let file = directory.path().join(log.file_name().unwrap());
         fs::write(&file, torn).unwrap();
         let (storage, recovered) = open(directory.path());
-        let recovered_state = recovered_state(&states, &recovered);
+        let recovered_state = states.iter().rposition(|model| model.matches(&recovered));
         // The torn frame is complete if only zeros are missing.
         let whole = [Some(durable), Some(durable + 1)];
         assert!(
@@ -80,7 +75,7 @@ async fn torn_write_keeps_all_durable_records() {
 
 #[tokio::test]
 async fn crash_at_any_step_of_a_snapshot_is_recovered() {
-    let (before, after) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let before = tempfile::tempdir().unwrap();
     let (storage, _) = open(before.path());
     let value = vec![7; 100_000];
     for index in 1..=10 {
@@ -89,7 +84,7 @@ async fn crash_at_any_step_of_a_snapshot_is_recovered() {
     }
     storage.persist(vec![Record::Compact(snapshot(2, 1))]).await.unwrap();
     storage.close().await.unwrap();
-    copy(before.path(), after.path());
+    let after = copy(before.path());
     let (storage, _) = open(after.path());
     storage.persist(vec![Record::Compact(snapshot(9, 1))]).await.unwrap();
     storage.close().await.unwrap();
@@ -100,8 +95,7 @@ async fn crash_at_any_step_of_a_snapshot_is_recovered() {
 
     // The crash came during the write of the snapshot, or before the log named it.
     for (name, bytes) in [(format!("{name}.new"), &bytes[..30]), (name.into(), &bytes[..])] {
-        let directory = tempfile::tempdir().unwrap();
-        copy(before.path(), directory.path());
+        let directory = copy(before.path());
         fs::write(directory.path().join(&name), bytes).unwrap();
         let (storage, recovered) = open(directory.path());
         assert_eq!((recovered.snapshot.0, recovered.last()), (Index(2), Index(10)));
@@ -118,8 +112,7 @@ async fn crash_at_any_step_of_a_snapshot_is_recovered() {
     let gone = gone.collect::<Vec<_>>();
     assert!(gone.len() >= 2, "{gone:?}");
     for left in 0..=gone.len() {
-        let directory = tempfile::tempdir().unwrap();
-        copy(after.path(), directory.path());
+        let directory = copy(after.path());
         for path in gone[left..].iter().copied().chain([first]) {
             fs::copy(path, directory.path().join(path.file_name().unwrap())).unwrap();
         }

@@ -12,8 +12,7 @@ fn copy_with_change(
     file: &Path,
     change: impl FnOnce(&mut Vec<u8>),
 ) -> tempfile::TempDir {
-    let directory = tempfile::tempdir().unwrap();
-    copy(original, directory.path());
+    let directory = copy(original);
     let file = directory.path().join(file.file_name().unwrap());
     let mut bytes = fs::read(&file).unwrap();
     change(&mut bytes);
@@ -82,8 +81,7 @@ async fn missing_segment_is_rejected() {
     let original = tempfile::tempdir().unwrap();
     fill(original.path()).await;
     for log in used_segments(original.path()) {
-        let directory = tempfile::tempdir().unwrap();
-        copy(original.path(), directory.path());
+        let directory = copy(original.path());
         fs::remove_file(directory.path().join(log.file_name().unwrap())).unwrap();
         let error = refusal(directory.path());
         assert!(error.contains("Remove this member"), "{error}");
@@ -120,8 +118,7 @@ async fn file_of_another_node_is_rejected() {
     for prefix in ["log-", "snapshot-"] {
         let file = &files(original.path(), prefix)[0];
         let name = file.file_name().unwrap();
-        let directory = tempfile::tempdir().unwrap();
-        copy(original.path(), directory.path());
+        let directory = copy(original.path());
         fs::copy(other.path().join(name), directory.path().join(name)).unwrap();
         assert_rejected(directory.path(), file, 0);
     }

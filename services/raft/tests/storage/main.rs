@@ -18,18 +18,15 @@ async fn durable_records_survive_a_restart() {
         let directory = tempfile::tempdir().unwrap();
         let (mut storage, _) = open(directory.path());
         let (mut model, mut workload) = (Model::default(), Workload::new(seed));
-        for _ in 0..40 {
+        for batch in 1..=40 {
             storage.persist(workload.batch(&mut model)).await.unwrap();
-            if workload.draw(12) == 0 {
+            if workload.draw(12) == 0 || batch == 40 {
                 storage.close().await.unwrap();
                 let (again, recovered) = open(directory.path());
                 assert!(model.matches(&recovered), "seed {seed}: {recovered:?} for {model:?}");
                 storage = again;
             }
         }
-        storage.close().await.unwrap();
-        let (storage, recovered) = open(directory.path());
-        assert!(model.matches(&recovered), "seed {seed}: {recovered:?} for {model:?}");
         storage.close().await.unwrap();
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use protocol::{NodeId, Trace};
 use raft::storage::{Owner, Storage};
-use raft_protocol::store::{Action, Command, Condition, Part, Store};
+use raft_protocol::store::{Action, Command, Condition, Store};
 use raft_protocol::{
     Configuration, Entry, Index, Member, Payload, Record, Snapshot, Standing, Term, Time,
 };
@@ -55,10 +55,6 @@ pub(crate) struct Recovered {
     pub(crate) entries: Vec<Arc<Entry>>,
 }
 
-fn parts(snapshot: &Snapshot) -> Vec<Part> {
-    snapshot.store.parts().collect()
-}
-
 impl Recovered {
     fn from_records(records: &[Record]) -> Self {
         let mut recovered = Self::default();
@@ -66,16 +62,14 @@ impl Recovered {
             match record {
                 Record::Ballot(term, vote) => recovered.ballot = Some((*term, *vote)),
                 Record::Append(entries) => {
-                    let after =
-                        recovered.entries.last().map_or(recovered.snapshot.0, |entry| entry.index);
-                    assert_eq!(entries[0].index, after.next());
+                    assert_eq!(entries[0].index, recovered.last().next());
                     recovered.entries.extend(entries.iter().cloned());
                 }
                 Record::Install(read) => {
                     assert!(recovered.entries.is_empty() && recovered.ballot.is_none());
                     let wrote = snapshot(read.last.0.0, read.last.1.0);
                     assert_eq!(read.configuration, wrote.configuration);
-                    assert_eq!(parts(read), parts(&wrote));
+                    assert!(Iterator::eq(read.store.parts(), wrote.store.parts()));
                     recovered.snapshot = read.last;
                 }
                 Record::Compact(_) => panic!("it never tells that"),
@@ -221,12 +215,14 @@ impl Workload {
     }
 }
 
-pub(crate) fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path) -> tempfile::TempDir {
+    let to = tempfile::tempdir().unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         // The next segment may be renamed during the copy.
-        let _ = fs::copy(entry.path(), to.join(entry.file_name()));
+        let _ = fs::copy(entry.path(), to.path().join(entry.file_name()));
     }
+    to
 }
 
 pub(crate) fn files(directory: &Path, prefix: &str) -> Vec<std::path::PathBuf> {

@@ -6,16 +6,14 @@ use std::path::Path;
 use protocol::NodeId;
 use raft::storage::{Owner, Storage};
 
-use super::model::{open, owner, refusal};
+use super::model::{open, owner};
 
 #[tokio::test]
 async fn directory_in_use_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let (storage, _) = open(directory.path());
-    let error = refusal(directory.path());
     let path = directory.path().to_str().unwrap();
-    assert!(error.contains(path) && error.contains("another process"), "{error}");
-    assert!(error.contains("RAFT_DIRECTORY"), "{error}");
+    assert_rejected(directory.path(), &owner(), &[path, "another process", "RAFT_DIRECTORY"]);
     storage.close().await.unwrap();
     open(directory.path()).0.close().await.unwrap();
 }

@@ -91,6 +91,13 @@ impl TestNode {
         self.receive(of, Body::Answer { ticket, answer });
     }
 
+    /// Lets node 24 answer that it has the same keys. Returns the interval that is then ready.
+    fn compared(&mut self) -> Option<Interval> {
+        self.questions.retain(|(.., question)| matches!(question, Question::Compare { .. }));
+        self.answer(24, Answer::Compared(None));
+        self.node.ready()
+    }
+
     /// Waits for the timeout of all pending questions.
     fn time_out_all(&mut self) {
         self.now += ms(500);
@@ -110,10 +117,6 @@ impl TestNode {
         self.ask(from, ticket, Question::Perform { write, operation });
     }
 
-    fn is_member(&self) -> bool {
-        self.node.is_member()
-    }
-
     fn member(me: u64, before: u64, after: u64) -> Self {
         Self::with_successors(me, before, &[after])
     }
@@ -121,7 +124,7 @@ impl TestNode {
     fn with_successors(me: u64, before: u64, successors: &[u64]) -> Self {
         let (first, rest) = successors.split_first().expect("there is one");
         let mut test = Self::start(Config::of(peer(me), BITS), &[]);
-        assert!(test.is_member());
+        assert!(test.node.is_member());
         test.ask(before, 1, Question::Notify);
         test.ask(*first, 2, Question::Describe);
         let rest = rest.iter().map(|id| peer(*id)).collect::<Vec<_>>();
@@ -166,10 +169,10 @@ fn node_starts_a_ring_after_contacts_were_silent() {
     for at in [10, 11, 18] {
         test.stabilise_at(seconds(at));
         test.time_out_all();
-        assert!(!test.is_member(), "after {at} s");
+        assert!(!test.node.is_member(), "after {at} s");
     }
     test.stabilise_at(seconds(20));
-    assert!(test.is_member());
+    assert!(test.node.is_member());
 }
 
 #[test]
@@ -184,7 +187,7 @@ fn member_that_answers_late_is_not_silent() {
     for (at, starts) in [(18, false), (20, true)] {
         test.stabilise_at(seconds(at));
         test.time_out_all();
-        assert_eq!(test.is_member(), starts, "after {at} s");
+        assert_eq!(test.node.is_member(), starts, "after {at} s");
     }
 }
 
@@ -195,10 +198,10 @@ fn node_asks_every_contact_before_it_starts_a_ring() {
     for (at, contact) in [(5, 8), (10, 24), (15, 32)] {
         assert_eq!(test.questions.last().expect("one is asked").0, peer(contact));
         test.time_out_all();
-        assert!(!test.is_member(), "before {at} s");
+        assert!(!test.node.is_member(), "before {at} s");
         test.stabilise_at(seconds(at));
     }
-    assert!(test.is_member());
+    assert!(test.node.is_member());
 }
 
 #[test]
@@ -208,7 +211,7 @@ fn joining_node_asks_a_contact_again_whose_address_led_to_another_node() {
     assert_eq!(test.drain_receivers(), [8]);
     test.handle(Input::Request(Request::Mistaken(peer(8))));
     test.stabilise_at(seconds(1));
-    assert!(!test.is_member(), "it must not start a ring");
+    assert!(!test.node.is_member(), "it must not start a ring");
     assert_eq!(test.drain_receivers(), [8]);
 }
 
@@ -307,11 +310,6 @@ fn retried_write_does_not_undo_a_later_one() {
 #[test]
 fn node_is_not_ready_until_its_successor_accepts_it() {
     let mut test = TestNode::member(16, 8, 24);
-    let compared = |test: &mut TestNode| {
-        test.questions.retain(|(.., question)| matches!(question, Question::Compare { .. }));
-        test.answer(24, Answer::Compared(None));
-        test.node.ready()
-    };
     let notified = |test: &mut TestNode, before: u64, at: Duration| {
         test.stabilise_at(at);
         let others = test.questions.extract_if(.., |(.., it)| *it != Question::Notify);
@@ -321,17 +319,17 @@ fn node_is_not_ready_until_its_successor_accepts_it() {
     };
     // The successor still answers for the whole interval after 8.
     notified(&mut test, 8, seconds(1));
-    assert_eq!(compared(&mut test), None);
+    assert_eq!(test.compared(), None);
     notified(&mut test, 16, seconds(2));
     assert_eq!(test.node.ready(), None, "the node may lack later writes of the successor");
     let own = Some(Interval::new(Id(8), Id(16)));
-    assert_eq!(compared(&mut test), own);
+    assert_eq!(test.compared(), own);
     // The successor takes the interval back.
     notified(&mut test, 8, seconds(3));
     assert_eq!(test.node.ready(), None);
-    assert_eq!(compared(&mut test), None);
+    assert_eq!(test.compared(), None);
     notified(&mut test, 16, seconds(4));
-    assert_eq!(compared(&mut test), own);
+    assert_eq!(test.compared(), own);
 }
 
 #[test]
@@ -344,13 +342,13 @@ fn leaving_node_waits_for_a_joining_one() {
     };
     test.ask(40, 3, question);
     test.handle(Input::Request(Request::Leave));
-    assert!(test.is_member() && test.drain_receivers().is_empty());
+    assert!(test.node.is_member() && test.drain_receivers().is_empty());
     // The wait is limited.
     for at in 1..20 {
         test.stabilise_at(ms(500 * at));
         test.questions.clear();
     }
-    assert!(!test.is_member());
+    assert!(!test.node.is_member());
 }
 
 #[test]
@@ -377,10 +375,6 @@ fn suspended_node_compares_replicas_before_it_answers() {
         let (_, ticket, _) = test.questions.remove(notify.expect("its successor is asked"));
         test.receive(24, Body::Answer { ticket, answer: described(Some(16)) });
     };
-    let compares = |test: &mut TestNode| {
-        test.questions.retain(|(.., it)| matches!(it, Question::Compare { .. }));
-        test.answer(24, Answer::Compared(None));
-    };
     let finds = |test: &mut TestNode| {
         test.perform(8, test.now.as_millis() as u64, Action::Find);
         test.answers.pop() == Some(Answer::Performed(Outcome::Missing))
@@ -389,14 +383,14 @@ fn suspended_node_compares_replicas_before_it_answers() {
     for (slept, found) in [(1_000, true), (1_001, false)] {
         test.stabilise_at(test.now + ms(500));
         asks_whether_it_is_first(&mut test);
-        compares(&mut test);
+        test.compared();
         test.now += ms(slept);
         assert_eq!(finds(&mut test), found, "after {slept} ms");
     }
     test.stabilise_at(test.now + ms(1));
     asks_whether_it_is_first(&mut test);
     assert!(!finds(&mut test), "what it has slept through is not known yet");
-    compares(&mut test);
+    test.compared();
     assert!(finds(&mut test));
 }
 

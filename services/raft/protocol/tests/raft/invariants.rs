@@ -94,7 +94,7 @@ impl InvariantChecker {
     ) {
         let node = step.node;
         let observer = simulator.node(node);
-        let stats = observer.map(|observer| observer.raft().stats());
+        let stats = observer.map(|observer| observer.raft.stats());
         self.read_records(node, simulator.records(node));
         let new_votes =
             std::mem::take(&mut self.observations.lock().expect("no step has panicked").new_votes);
@@ -134,7 +134,7 @@ impl InvariantChecker {
         if server.run_id == observer.run_id {
             return;
         }
-        let stats = observer.raft().stats();
+        let stats = observer.raft.stats();
         (server.run_id, server.applied, server.reported) =
             (observer.run_id, stats.applied, stats.applied);
         if self.committed.len() as u64 <= stats.applied.0 {
@@ -248,7 +248,7 @@ impl InvariantChecker {
         node: NodeId,
         term: Term,
     ) {
-        let Some(raft) = simulator.node(node).map(ObservedRaft::raft) else { return };
+        let Some(ObservedRaft { raft, .. }) = simulator.node(node) else { return };
         let stats = raft.stats();
         if !stats.leads || stats.term != term {
             return;
@@ -317,7 +317,7 @@ impl InvariantChecker {
             let of_members = matches!(entry.payload, Payload::Configuration(_));
             self.counts.add("committed configurations", u64::from(of_members));
         }
-        for (other, raft) in simulator.nodes().map(|(id, observer)| (id, observer.raft())) {
+        for (other, ObservedRaft { raft, .. }) in simulator.nodes() {
             let stats = raft.stats();
             if stats.leads && term <= stats.term {
                 for index in (from.max(stats.first).0..=to.0).map(Index) {

@@ -5,11 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol};
-use raft_protocol::{
-    Config, Configuration, Index, Message, Notice, Raft, Record, Request, Term, Timer, View,
-};
-use rand::SeedableRng;
-use rand::rngs::StdRng;
+use raft_protocol::{Index, Message, Notice, Raft, Record, Request, Term, Timer, View};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Report {
@@ -49,29 +45,11 @@ impl Observations {
 /// A server whose messages and progress are recorded.
 #[derive(Debug)]
 pub(crate) struct ObservedRaft {
-    raft: Raft,
-    me: NodeId,
+    pub(crate) raft: Raft,
+    pub(crate) me: NodeId,
     /// Identifies this run of the server, since its last restart.
     pub(crate) run_id: u64,
-    observations: Arc<Mutex<Observations>>,
-}
-
-impl ObservedRaft {
-    pub(crate) fn new(
-        config: Config,
-        founders: Configuration,
-        records: Vec<Record>,
-        seed: u64,
-        observations: Arc<Mutex<Observations>>,
-    ) -> Self {
-        let me = config.me;
-        let raft = Raft::new(config, founders, records, StdRng::seed_from_u64(seed));
-        Self { raft, me, run_id: seed, observations }
-    }
-
-    pub(crate) fn raft(&self) -> &Raft {
-        &self.raft
-    }
+    pub(crate) observations: Arc<Mutex<Observations>>,
 }
 
 impl Protocol for ObservedRaft {

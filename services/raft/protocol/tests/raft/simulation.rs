@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use protocol::{NodeId, Protocol as _, Ticket};
 use raft_protocol::{
-    Change, Config, Configuration, Index, Member, Notice, Occurrence, Record, Refusal, Request,
-    Route, Standing,
+    Change, Config, Configuration, Index, Member, Notice, Occurrence, Raft, Record, Refusal,
+    Request, Route, Standing,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -150,13 +150,9 @@ impl Simulation {
         let make = move |me: NodeId, records, seed| {
             let known = founders.members.contains_key(&me);
             let founders = if known { founders.clone() } else { Configuration::default() };
-            ObservedRaft::new(
-                Config { me, ..config.clone() },
-                founders,
-                records,
-                seed,
-                observations.clone(),
-            )
+            let config = Config { me, ..config.clone() };
+            let raft = Raft::new(config, founders, records, StdRng::seed_from_u64(seed));
+            ObservedRaft { raft, me, run_id: seed, observations: observations.clone() }
         };
         let servers = (1..=plan.voters).map(NodeId).collect::<Vec<_>>();
         let mut simulator = Simulator::new(seed, servers.clone(), make);
@@ -197,7 +193,7 @@ impl Simulation {
     /// Isolates each new leader from the other servers, but not from its clients.
     pub(crate) fn isolate_leaders(&mut self) {
         while self.simulator.now() < FAULTS_DURATION {
-            let leader = self.simulator.nodes().find(|(_, node)| node.raft().stats().leads);
+            let leader = self.simulator.nodes().find(|(_, node)| node.raft.stats().leads);
             if let Some(leader) = leader.map(|(leader, _)| leader) {
                 if self.simulator.random().random_bool(0.3) {
                     self.prepare_early_election(leader);
@@ -409,7 +405,7 @@ impl Simulation {
 
     fn leader_and_members(&self) -> (NodeId, Vec<(NodeId, Standing)>) {
         let nodes = self.simulator.nodes();
-        let leaders: Vec<_> = nodes.filter(|(_, node)| node.raft().stats().leads).collect();
+        let leaders: Vec<_> = nodes.filter(|(_, node)| node.raft.stats().leads).collect();
         let [(id, leader)] = leaders[..] else { panic!("{} servers lead", leaders.len()) };
         let members = leader.view().members;
         (id, members.iter().map(|member| (member.id, member.standing)).collect())
@@ -434,12 +430,12 @@ impl Simulation {
     fn check_convergence(&mut self) {
         assert!(self.clients.open.is_empty(), "unanswered requests: {:?}", self.clients.open);
         let (leader, members) = self.leader_and_members();
-        let leading = self.simulator.node(leader).expect("this node is the leader").raft();
+        let leading = &self.simulator.node(leader).expect("this node is the leader").raft;
         let of_leader = leading.view();
         assert!(!of_leader.change_pending);
         for (node, standing) in members {
             assert_ne!(standing, Standing::Joining, "{node} has joined");
-            let raft = self.simulator.node(node).expect("all servers run").raft();
+            let raft = &self.simulator.node(node).expect("all servers run").raft;
             let (view, stats) = (raft.view(), raft.stats());
             assert_eq!(view.leader, Some(leader), "{node} follows");
             assert_eq!((view.applied, view.term), (of_leader.applied, of_leader.term), "{node}");
