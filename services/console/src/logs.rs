@@ -22,26 +22,22 @@ const NOTICE_INTERVAL_MS: u64 = 500;
 #[derive(Debug)]
 struct Line {
     number: u64,
-    /// When the line was written by the node's clock.
-    at: u64,
-    level: LogLevel,
-    target: String,
-    message: String,
-    /// Kept as JSON text, because a parsed tree may take many times the memory.
-    fields: String,
-    cut: bool,
+    /// Its fields stay JSON text, because a parsed tree may take many times the memory.
+    content: LogLine,
 }
 
 impl Line {
     fn bytes(&self) -> usize {
-        LINE_BYTES + self.target.len() + self.message.len() + self.fields.len()
+        let LogLine { target, message, fields, .. } = &self.content;
+        LINE_BYTES + target.len() + message.len() + fields.len()
     }
 
     fn as_json(&self) -> Value {
-        let Self { number, at, level, target, message, fields, cut } = self;
-        let level = level.as_str_name().trim_start_matches("LOG_LEVEL_").to_lowercase();
+        let LogLine { at_ms, target, message, fields, cut, .. } = &self.content;
+        let level =
+            self.content.level().as_str_name().trim_start_matches("LOG_LEVEL_").to_lowercase();
         let fields = serde_json::from_str(fields).map_or_else(|_| json!({}), quote_large_integers);
-        json!({ "number": number, "at": at, "level": level, "target": target,
+        json!({ "number": self.number, "at": at_ms, "level": level, "target": target,
                 "message": message, "fields": fields, "cut": cut })
     }
 }
@@ -75,27 +71,15 @@ pub(crate) struct Logs {
 
 impl Logs {
     pub(crate) fn add(&mut self, key: &str, line: LogLine) {
-        let level = line.level();
         let is_object = serde_json::from_str::<Value>(&line.fields).is_ok_and(|it| it.is_object());
         let fits = line.fields.len() <= TEXT_LIMIT + 2;
         let fields = if is_object && fits { line.fields } else { "{}".to_owned() };
         let message = truncate_text(line.message, TEXT_LIMIT);
         let target = truncate_text(line.target, TARGET_LIMIT);
-        let (at, cut) = (line.at_ms.min(MAX_SAFE_INTEGER), line.cut || !fits);
-        self.add_line(key, Line { number: 0, at, level, target, message, fields, cut });
-    }
-
-    pub(crate) fn add_missed(&mut self, at: u64, key: &str, count: u64) {
-        let message = format!("{count} lines were dropped because there were too many");
-        let (target, fields) = (String::new(), "{}".to_owned());
-        let line =
-            Line { number: 0, at, level: LogLevel::Warn, target, message, fields, cut: false };
-        self.add_line(key, line);
-    }
-
-    fn add_line(&mut self, key: &str, mut line: Line) {
+        let (at_ms, cut) = (line.at_ms.min(MAX_SAFE_INTEGER), line.cut || !fits);
+        let content = LogLine { at_ms, level: line.level, target, message, fields, cut };
         self.number += 1;
-        line.number = self.number;
+        let line = Line { number: self.number, content };
         let log = self.nodes.entry(key.to_owned()).or_default();
         log.last = self.number;
         log.bytes += line.bytes();
@@ -109,6 +93,11 @@ impl Logs {
             let most = self.nodes.values_mut().max_by_key(|log| log.bytes);
             self.bytes -= most.map_or(0, NodeLog::drop_first);
         }
+    }
+
+    pub(crate) fn add_missed(&mut self, at_ms: u64, key: &str, count: u64) {
+        let message = format!("{count} lines were dropped because there were too many");
+        self.add(key, LogLine { at_ms, level: LogLevel::Warn.into(), message, ..<_>::default() });
     }
 
     pub(crate) fn forget(&mut self, key: &str) {
@@ -135,7 +124,7 @@ impl Logs {
     pub(crate) fn list(&self, key: &str, least: LogLevel, after: u64) -> Value {
         let log = self.nodes.get(key);
         let lines = log.into_iter().flat_map(|log| &log.lines);
-        let lines = lines.filter(|line| line.level <= least && line.number > after);
+        let lines = lines.filter(|line| line.content.level() <= least && line.number > after);
         let lines = lines.map(Line::as_json).collect::<Vec<_>>();
         json!({ "node": key, "last": log.map_or(0, |log| log.last), "lines": lines })
     }

@@ -108,7 +108,7 @@ pub(crate) struct Action {
     pub(crate) trace_id: Option<String>,
 }
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Snapshot<'a> {
     pub(crate) at: u64,
     pub(crate) nodes: Vec<&'a Node>,

@@ -67,17 +67,10 @@ struct Config {
     traces: Option<SocketAddr>,
     forward: Option<String>,
     targets: Vec<Target>,
-    token: Token,
+    token: Option<String>,
+    /// Follows the URL of the page in the log. It contains the token only if that was generated.
+    login_hint: String,
     history_bytes: usize,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Token {
-    None,
-    /// The token is set by `CONSOLE_TOKEN`.
-    Configured(String),
-    /// The token was generated at this start and is logged.
-    Generated(String),
 }
 
 impl Config {
@@ -95,12 +88,15 @@ impl Config {
         let forward = settings.forward;
         let names = settings.nodes.split(',').map(str::trim).filter(|name| !name.is_empty());
         let targets = names.map(parse_target).collect::<anyhow::Result<_>>()?;
-        let token = match settings.token {
-            Some(token) => Token::Configured(token),
-            None if address.ip().is_loopback() => Token::None,
-            None => Token::Generated(chassis::secret()),
+        let (token, login_hint) = match settings.token {
+            Some(token) => (Some(token), "; log in with CONSOLE_TOKEN".to_owned()),
+            None if address.ip().is_loopback() => (None, String::new()),
+            None => {
+                let token = chassis::secret();
+                (Some(token.clone()), format!("#token={token}"))
+            }
         };
-        if let Token::Configured(token) = &token {
+        if let Some(token) = &token {
             ensure!(
                 MIN_TOKEN_LENGTH <= token.len(),
                 "CONSOLE_TOKEN: {} characters are too few; use at least {MIN_TOKEN_LENGTH}",
@@ -109,7 +105,8 @@ impl Config {
         }
         let mebibytes = settings.history_mib;
         ensure!((1..=1024).contains(&mebibytes), "CONSOLE_HISTORY_MIB={mebibytes}: use 1 to 1,024");
-        Ok(Self { address, traces, forward, targets, token, history_bytes: mebibytes << 20 })
+        let history_bytes = mebibytes << 20;
+        Ok(Self { address, traces, forward, targets, token, login_hint, history_bytes })
     }
 }
 
@@ -138,22 +135,8 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
     let config = Config::new(chassis.environment.read()?)?;
     let reports = fleet::watch(&chassis.connector, &config.targets);
     let secure = chassis.connector.is_secure();
-    let at = page_url(config.address, secure);
-    let token = match config.token {
-        Token::None => {
-            tracing::info!("the page is at {at}");
-            None
-        }
-        Token::Configured(token) => {
-            tracing::info!("the page is at {at}; log in with CONSOLE_TOKEN");
-            Some(token)
-        }
-        Token::Generated(token) => {
-            tracing::info!("the page is at {at}#token={token}");
-            Some(token)
-        }
-    };
-    let session = Session::new(token, secure);
+    tracing::info!("the page is at {}{}", page_url(config.address, secure), config.login_hint);
+    let session = Session::new(config.token, secure);
     let connect = |url: String| chassis.connector.connect_lazily(&url, DEADLINE);
     let forward = config.forward.map(connect).transpose().context("CONSOLE_FORWARD")?;
     let forwarder = forward.map(Forwarder::start);
@@ -208,16 +191,16 @@ mod tests {
             let token = token.map(str::to_owned);
             Config::new(ConsoleSettings { token, ..settings(address) }).map(|config| config.token)
         };
-        assert_eq!(token("127.0.0.1:8080", None).expect("well formed"), Token::None);
+        assert_eq!(token("127.0.0.1:8080", None).expect("well formed"), None);
         let drawn = ["0.0.0.0:8080", "10.0.0.1:8080"].map(|address| token(address, None));
-        let [Ok(Token::Generated(one)), Ok(Token::Generated(other))] = drawn else {
+        let [Ok(Some(one)), Ok(Some(other))] = drawn else {
             panic!("the console accepts requests without a token: {drawn:?}");
         };
         assert!(one.len() == 32 && one != other, "{one} {other}");
         let error = token("0.0.0.0:8080", Some("short")).expect_err("a short token");
         assert!(error.to_string().contains("at least 16"), "{error}");
         let given = token("0.0.0.0:8080", Some("0123456789abcdef")).expect("well formed");
-        assert_eq!(given, Token::Configured("0123456789abcdef".to_owned()));
+        assert_eq!(given, Some("0123456789abcdef".to_owned()));
     }
 
     #[test]

@@ -108,7 +108,6 @@ impl ClusterState {
         }
         let Some(key) = self.keys.get(address).cloned() else { return };
         if let Update::Removed = update {
-            self.keys.remove(address);
             return self.remove_node(at, &key);
         }
         let Some(node) = self.nodes.get_mut(&key) else { return };
@@ -226,6 +225,7 @@ impl ClusterState {
     }
 
     fn remove_node(&mut self, at: u64, key: &str) {
+        self.keys.retain(|_, known| known.as_str() != key);
         if let Some(node) = self.nodes.remove(key) {
             if let Some(checker) = self.checkers.get_mut(&*node.system) {
                 checker.forget(at, key);
@@ -284,9 +284,7 @@ impl ClusterState {
         if self.history.oldest().is_none() {
             // The history needs a snapshot before its first frame. If it was emptied for lack of
             // room, the current state is that snapshot.
-            let (nodes, guarantees, spans) = (Vec::new(), Vec::new(), Stats::default());
-            let logs = BTreeMap::new();
-            let nothing = Snapshot { at, nodes, guarantees, spans, logs, oldest: at };
+            let nothing = Snapshot { at, oldest: at, ..Snapshot::default() };
             let before = match number {
                 1 => EncodedFrame::new("snapshot", 0, &nothing),
                 _ => self.snapshot(at),
@@ -315,7 +313,6 @@ impl ClusterState {
         };
         let expired = self.nodes.values().filter(expired).map(|node| node.key.clone());
         for key in expired.collect::<Vec<_>>() {
-            self.keys.retain(|_, known| *known != key);
             self.remove_node(at, &key);
         }
         for node in self.nodes.values_mut() {

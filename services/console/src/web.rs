@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
-use axum::extract::{DefaultBodyLimit, Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::extract::{DefaultBodyLimit, FromRequest, Query, Request, State};
+use axum::http::{StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
@@ -209,11 +209,8 @@ struct FaultRequest {
 }
 
 /// `POST /break`: injects a fault into a node, or heals it.
-async fn inject_fault(State(console): State<Console>, headers: HeaderMap, body: Bytes) -> Response {
-    let FaultRequest { node: key, fault } = match parse_json(&headers, &body) {
-        Ok(wanted) => wanted,
-        Err((status, reason)) => return reject(status, &reason),
-    };
+async fn inject_fault(State(console): State<Console>, Json(body): Json<FaultRequest>) -> Response {
+    let FaultRequest { node: key, fault } = body;
     let of_node = |node: &Node| (node.address.clone(), node.faults_on);
     let node = console.state().nodes.get(&key).map(of_node);
     let Some((address, faults_on)) = node else {
@@ -241,19 +238,23 @@ async fn inject_fault(State(console): State<Console>, headers: HeaderMap, body: 
     }
 }
 
-/// Parses a JSON body. The content type is required because the forms of other sites cannot send
-/// it.
-fn parse_json<T: DeserializeOwned>(
-    headers: &HeaderMap,
-    body: &[u8],
-) -> Result<T, (StatusCode, String)> {
-    let kind = headers.get(header::CONTENT_TYPE).map(|kind| kind.as_bytes());
-    if !kind.is_some_and(|kind| kind.starts_with(b"application/json")) {
-        let wrong = "use content-type: application/json";
-        return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, wrong.to_owned()));
+/// A JSON body. The content type is required because the forms of other sites cannot send it.
+struct Json<T>(T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
+        let kind = request.headers().get(header::CONTENT_TYPE).cloned();
+        let body = Bytes::from_request(request, state).await.map_err(|it| it.into_response())?;
+        if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json")) {
+            let wrong = "use content-type: application/json";
+            return Err(reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, wrong));
+        }
+        let malformed =
+            |error| reject(StatusCode::BAD_REQUEST, &format!("malformed request: {error}"));
+        serde_json::from_slice(&body).map(Self).map_err(malformed)
     }
-    serde_json::from_slice(body)
-        .map_err(|error| (StatusCode::BAD_REQUEST, format!("malformed request: {error}")))
 }
 
 fn json_response(value: &impl Serialize) -> Response {

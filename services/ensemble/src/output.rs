@@ -5,16 +5,16 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
+use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use command::{Colour, paint};
-use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt as _, BufReader};
 
 use crate::paint::Palette;
 use crate::render::{error_text, render};
@@ -49,7 +49,7 @@ impl LogFile {
 
     fn rotate_if_large(&mut self) -> io::Result<()> {
         if self.size > FILE_LIMIT {
-            fs::rename(&self.path, rotated_path(&self.path))?;
+            fs::rename(&self.path, self.path.with_added_extension("1"))?;
             self.file = OpenOptions::new().create(true).append(true).open(&self.path)?;
             self.size = self.file.metadata()?.len();
         }
@@ -61,12 +61,6 @@ impl LogFile {
         self.size += line.len() as u64 + 1;
         self.rotate_if_large()
     }
-}
-
-fn rotated_path(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".1");
-    name.into()
 }
 
 pub(crate) struct Screen {
@@ -116,24 +110,17 @@ impl ScreenHandle {
 
 fn show(waiting: &Receiver<String>, dropped: &AtomicU64, palette: Palette) -> io::Result<()> {
     let mut screen = io::BufWriter::new(io::stdout());
-    loop {
-        let line = match waiting.try_recv() {
-            Ok(line) => line,
-            Err(TryRecvError::Disconnected) => return screen.flush(),
-            Err(TryRecvError::Empty) => {
-                screen.flush()?;
-                let Ok(line) = waiting.recv() else {
-                    return Ok(());
-                };
-                line
+    for first in waiting {
+        for line in std::iter::once(first).chain(waiting.try_iter()) {
+            writeln!(screen, "{}", palette.apply(line))?;
+            let missing = dropped.swap(0, Ordering::Relaxed);
+            if missing > 0 {
+                writeln!(screen, "… {missing} lines were skipped; see the log files")?;
             }
-        };
-        writeln!(screen, "{}", palette.apply(line))?;
-        let missing = dropped.swap(0, Ordering::Relaxed);
-        if missing > 0 {
-            writeln!(screen, "… {missing} lines were skipped; see the log files")?;
         }
+        screen.flush()?;
     }
+    Ok(())
 }
 
 /// Writes the output of one service.
@@ -192,25 +179,12 @@ impl Sink {
 
 /// Calls `take` with each line until the source is closed.
 pub(crate) async fn copy_lines(source: impl AsyncRead + Unpin, mut take: impl FnMut(&str)) {
-    let mut reader = BufReader::new(source);
+    let mut reader = BufReader::new(source).take(LINE_LIMIT as u64);
     let mut line = Vec::new();
-    loop {
-        let available = match reader.fill_buf().await {
-            Ok(available) if !available.is_empty() => available,
-            _ => break,
-        };
-        let room = &available[..available.len().min(LINE_LIMIT - line.len())];
-        let newline = room.iter().position(|byte| *byte == b'\n');
-        let used = newline.map_or(room.len(), |position| position + 1);
-        line.extend_from_slice(&room[..newline.unwrap_or(used)]);
-        reader.consume(used);
-        if newline.is_some() || line.len() >= LINE_LIMIT {
-            take(String::from_utf8_lossy(&line).trim_end_matches('\r'));
-            line.clear();
-        }
-    }
-    if !line.is_empty() {
-        take(&String::from_utf8_lossy(&line));
+    while let Ok(1..) = reader.read_until(b'\n', &mut line).await {
+        take(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']));
+        line.clear();
+        reader.set_limit(LINE_LIMIT as u64);
     }
 }
 
@@ -246,9 +220,9 @@ mod tests {
         let file = File::create(&path).expect("a file");
         file.set_len(FILE_LIMIT - 1).expect("a sparse file");
         let mut log = LogFile::open(path.clone()).expect("opened");
-        assert!(!rotated_path(&path).exists());
+        assert!(!folder.path().join("a.log.1").exists());
         log.append("over the limit").expect("appended");
-        assert!(rotated_path(&path).exists());
+        assert!(folder.path().join("a.log.1").exists());
         log.append("next").expect("appended");
         assert_eq!(fs::read_to_string(&path).expect("read"), "next\n");
         File::options()

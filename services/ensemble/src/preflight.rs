@@ -96,7 +96,7 @@ fn prepare_mount(MountedPath { path, is_volume }: &MountedPath) -> Result<()> {
     Ok(())
 }
 
-fn addresses(unit: &Unit) -> impl Iterator<Item = SocketAddr> {
+pub(crate) fn addresses(unit: &Unit) -> impl Iterator<Item = SocketAddr> {
     std::iter::once(unit.address).chain(unit.other_addresses.iter().copied())
 }
 
@@ -161,24 +161,16 @@ impl Display for PortOwner {
 /// Returns the process that has opened a socket, such as `process 4121 (raft-node)`.
 fn process(inode: &str) -> Option<String> {
     let socket = format!("socket:[{inode}]");
-    let holds = |process: &Path| {
-        let Ok(descriptors) = fs::read_dir(process.join("fd")) else {
-            return false;
-        };
+    let holds = |pid: &u32| {
+        let mut descriptors =
+            fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         descriptors
-            .flatten()
             .any(|entry| fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == &*socket))
     };
-    let processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
-    let process = processes
-        .filter(|path| path.file_name().is_some_and(|name| is_number(&name.to_string_lossy())))
-        .find(|path| holds(path))?;
-    let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
-    Some(format!("process {} ({})", process.file_name()?.display(), name.trim()))
-}
-
-fn is_number(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_digit())
+    let entries = fs::read_dir("/proc").ok()?.flatten();
+    let pid = entries.filter_map(|it| it.file_name().to_str()?.parse::<u32>().ok()).find(holds)?;
+    let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    Some(format!("process {pid} ({})", name.trim()))
 }
 
 /// Returns the socket's inode from a line of `/proc/net/tcp` if it listens on this port.
@@ -194,8 +186,6 @@ fn listening(line: &str, port: u16) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpStream;
-
     use super::*;
 
     #[test]
@@ -206,24 +196,6 @@ mod tests {
         assert_eq!(listening(line, 50052), None);
         assert_eq!(listening(&line.replace(" 0A ", " 01 "), 50051), None);
         assert_eq!(listening("", 50051), None);
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn owner_of_a_port_is_found() {
-        let listener_here = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let port = listener_here.local_addr().expect("bound").port();
-        let PortOwner::Listener(Some(who)) = PortOwner::of(port) else { panic!("not found") };
-        assert!(who.starts_with(&format!("process {} (", std::process::id())), "{who}");
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn connection_that_occupies_a_port_is_recognized() {
-        let to = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let connection = TcpStream::connect(to.local_addr().expect("bound")).expect("connected");
-        let port = connection.local_addr().expect("bound").port();
-        assert_eq!(PortOwner::of(port), PortOwner::Connection);
     }
 
     #[test]

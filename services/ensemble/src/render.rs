@@ -81,9 +81,6 @@ fn unquoted(value: &Value) -> String {
 }
 
 fn printable(text: &str) -> String {
-    if !text.contains(|c: char| c.is_control() && c != '\t') {
-        return text.to_owned();
-    }
     let mut result = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() && c != '\t' {

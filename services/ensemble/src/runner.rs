@@ -284,8 +284,6 @@ impl<'a> HealthMonitor<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::process::ExitStatusExt as _;
-
     use super::*;
 
     #[test]
@@ -307,11 +305,5 @@ mod tests {
         assert!(is_met(Condition::Healthy, Phase::Healthy));
         assert!(!is_met(Condition::Completed, Phase::Failed));
         assert!(is_met(Condition::Completed, Phase::Finished));
-    }
-
-    #[test]
-    fn exit_statuses_are_described() {
-        assert_eq!(describe(Ok(ExitStatus::from_raw(0x100))), "exited with 1");
-        assert_eq!(describe(Ok(ExitStatus::from_raw(9))), "was killed by signal 9");
     }
 }

@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 
 /// How long `ensemble ps` may hold the lock while it checks for a supervisor.
 const CHECK_TIME: Duration = Duration::from_millis(200);
+const LOCK_FILE: &str = "lock";
+/// The process id of the supervisor. Windows lets nobody else read a locked file.
+const PID_FILE: &str = "pid";
+const STATE_FILE: &str = "state.json";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Folder(PathBuf);
@@ -139,23 +143,10 @@ impl Folder {
         self.logs().join(format!("{service}.log"))
     }
 
-    fn lock_file(&self) -> PathBuf {
-        self.0.join("lock")
-    }
-
-    /// The process id of the supervisor. Windows lets nobody else read a locked file.
-    fn pid_file(&self) -> PathBuf {
-        self.0.join("pid")
-    }
-
-    fn state_file(&self) -> PathBuf {
-        self.0.join("state.json")
-    }
-
     /// Locks the folder and writes this process id beside the lock. Fails if another supervisor is
     /// running. The operating system releases the lock when the file is closed or the process ends.
     pub(crate) async fn lock(&self) -> Result<File> {
-        let path = self.lock_file();
+        let path = self.0.join(LOCK_FILE);
         let open =
             OpenOptions::new().create(true).read(true).write(true).truncate(false).open(&path);
         let file = open.with_context(|| format!("cannot open {}", path.display()))?;
@@ -173,7 +164,7 @@ impl Folder {
                 }
             }
         }
-        fs::write(self.pid_file(), std::process::id().to_string())?;
+        fs::write(self.0.join(PID_FILE), std::process::id().to_string())?;
         Ok(file)
     }
 
@@ -192,7 +183,7 @@ impl Folder {
     /// Returns the process id of the running supervisor. For a moment after the start, it may be
     /// missing or that of the last one.
     pub(crate) fn holder(&self) -> Result<Option<u32>> {
-        let path = self.lock_file();
+        let path = self.0.join(LOCK_FILE);
         let file = match File::open(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             opened => opened.with_context(|| format!("cannot open {}", path.display()))?,
@@ -202,15 +193,15 @@ impl Folder {
             Err(TryLockError::Error(error)) => {
                 Err(error).with_context(|| format!("cannot lock {}", path.display()))
             }
-            Err(TryLockError::WouldBlock) => {
-                Ok(fs::read_to_string(self.pid_file()).ok().and_then(|text| text.parse().ok()))
-            }
+            Err(TryLockError::WouldBlock) => Ok(fs::read_to_string(self.0.join(PID_FILE))
+                .ok()
+                .and_then(|text| text.parse().ok())),
         }
     }
 
     /// Returns the last state, even if its supervisor has ended.
     pub(crate) fn read(&self) -> Result<Option<State>> {
-        let path = self.state_file();
+        let path = self.0.join(STATE_FILE);
         let text = match fs::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
@@ -229,7 +220,7 @@ impl Folder {
 
     /// Replaces the state atomically.
     pub(crate) fn write(&self, state: &State) -> Result<()> {
-        let path = self.state_file();
+        let path = self.0.join(STATE_FILE);
         let beside = path.with_extension("json.new");
         let mut text = serde_json::to_string_pretty(state)?;
         text.push('\n');
@@ -240,7 +231,7 @@ impl Folder {
 
     pub(crate) fn forget(&self) {
         // If this fails, the lock still shows that no supervisor is running.
-        let _ = fs::remove_file(self.state_file());
+        let _ = fs::remove_file(self.0.join(STATE_FILE));
     }
 }
 
@@ -248,24 +239,19 @@ impl Folder {
 mod tests {
     use super::*;
 
-    fn block_on<T>(future: impl Future<Output = T>) -> T {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(future)
-    }
-
-    #[test]
-    fn second_supervisor_is_rejected() {
+    #[tokio::test]
+    async fn second_supervisor_is_rejected() {
         let temporary = tempfile::tempdir().expect("a folder");
         let folder = Folder::at(&temporary.path().join(".ensemble"));
         folder.make().expect("made");
         assert_eq!(folder.holder().expect("readable"), None);
-        let lock = block_on(folder.lock()).expect("free");
+        let lock = folder.lock().await.expect("free");
         assert_eq!(folder.holder().expect("readable"), Some(std::process::id()));
-        let error = block_on(folder.lock()).expect_err("taken").to_string();
+        let error = folder.lock().await.expect_err("taken").to_string();
         assert!(error.contains(&format!("process {}", std::process::id())), "{error}");
         drop(lock);
         assert_eq!(folder.holder().expect("readable"), None);
-        block_on(folder.lock()).expect("free again");
+        folder.lock().await.expect("free again");
     }
 
     #[test]

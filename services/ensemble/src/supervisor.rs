@@ -22,6 +22,7 @@ use crate::clock::{rfc3339, short};
 use crate::control::{self, Call, Request};
 use crate::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
 use crate::paint::{Palette, service_colour};
+use crate::preflight::addresses;
 use crate::runner::{Change, Report, ServiceRunner, Stop};
 use crate::state::{Folder, Phase, ServiceState, State};
 use crate::topology::{Plan, Unit};
@@ -66,11 +67,11 @@ impl Supervisor {
                 ),
             );
         }
-        if let Err(error) = &calls {
+        let mut calls = calls.unwrap_or_else(|error| {
             services
                 .log("WARN", format!("{error:#}: single services cannot be started or stopped"));
-        }
-        let mut calls = calls.unwrap_or_else(|_| mpsc::channel(1).1);
+            mpsc::channel(1).1
+        });
         services.watch(&mut reports, &mut stops, &mut calls).await?;
         let finish = services.finish();
         drop(services);
@@ -107,8 +108,7 @@ pub(crate) fn forward(mut signals: StopSignals) -> mpsc::Receiver<()> {
 /// because these sockets do not.
 fn reserve(unit: &Unit) -> Vec<TcpSocket> {
     // If a port is in use, the service reports it when it starts.
-    let addresses = std::iter::once(unit.address).chain(unit.other_addresses.iter().copied());
-    addresses.filter_map(|address| platform::reserve_port(address).ok()).collect()
+    addresses(unit).filter_map(|address| platform::reserve_port(address).ok()).collect()
 }
 
 struct Services {
@@ -213,7 +213,7 @@ impl Services {
         let new = profiles.into_iter().filter(|name| !self.state.profiles.contains(name));
         let new: Vec<_> = new.collect();
         self.state.profiles.extend(new);
-        self.write()
+        self.folder.write(&self.state)
     }
 
     fn position(&self, name: &str) -> Option<usize> {
@@ -264,7 +264,7 @@ impl Services {
             let position = self.position(name).with_context(|| format!("there is no {name}"))?;
             action(self, position);
         }
-        self.write()
+        self.folder.write(&self.state)
     }
 
     /// Handles reports and requests until all services have ended.
@@ -322,10 +322,7 @@ impl Services {
     }
 
     fn handle_report(&mut self, Report { position, change }: Report) {
-        let welcomed = self.welcomed;
-        let Some(service) = self.state.services.get_mut(position) else {
-            return;
-        };
+        let service = &mut self.state.services[position];
         let name = service.service.clone();
         let notice = match change {
             Change::Started { pid } => {
@@ -335,7 +332,7 @@ impl Services {
                 None
             }
             Change::Healthy => {
-                let again = welcomed || service.restarts > 0;
+                let again = self.welcomed || service.restarts > 0;
                 service.state = Phase::Healthy;
                 again.then(|| ("INFO", format!("{name} is healthy again")))
             }
@@ -365,13 +362,11 @@ impl Services {
                 killed.then(|| ("WARN", format!("{name} did not stop and was killed")))
             }
         };
-        if let Some(phase) = self.phases.get(position) {
-            phase.send_replace(service.state);
-        }
+        self.phases[position].send_replace(service.state);
         if let Some((level, message)) = notice {
             self.log(level, message);
         }
-        if let Err(error) = self.write() {
+        if let Err(error) = self.folder.write(&self.state) {
             self.log("ERROR", format!("{error:#}"));
         }
         self.show_welcome_when_healthy();
@@ -404,10 +399,6 @@ impl Services {
             "message": message,
         });
         self.sink.line(Stream::Stdout, &event.to_string());
-    }
-
-    fn write(&self) -> Result<()> {
-        self.folder.write(&self.state)
     }
 
     /// Reports the final result after all runners have ended.

@@ -167,8 +167,7 @@ impl Client {
     ///
     /// The process does not answer before the deadline.
     pub async fn metrics(&self, deadline: Duration) -> anyhow::Result<Metrics> {
-        let mut request = Request::new(pb::GetMetricsRequest {});
-        request.set_timeout(deadline);
+        let request = chassis::client::request(pb::GetMetricsRequest {}, deadline);
         let mut service = self.service.clone();
         let answer = tokio::time::timeout(deadline, service.get_metrics(request))
             .await

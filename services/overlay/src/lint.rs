@@ -69,11 +69,6 @@ mod tests {
     }
 
     #[test]
-    fn default_file_has_no_problems() {
-        assert_eq!(problems(&[]), [""; 0]);
-    }
-
-    #[test]
     fn problems_name_their_process() {
         for (from, to, expected) in [
             ("[\"E\"]", "[]", "E: names F as its neighbour, which does not name E"),

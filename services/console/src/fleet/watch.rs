@@ -13,7 +13,7 @@ use proto::ensemble::observe::v1::{LogLevel, WatchRequest, WatchResponse};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
@@ -226,8 +226,7 @@ fn retry_interval(lost: Option<Duration>) -> Duration {
 /// Whether faults are enabled. A process with faults rejects this invalid suspension as an invalid
 /// argument.
 async fn has_faults(channel: Channel) -> bool {
-    let mut request = Request::new(SuspendRequest { period_ms: 0 });
-    request.set_timeout(TIMEOUT);
+    let request = chassis::client::request(SuspendRequest { period_ms: 0 }, TIMEOUT);
     let answer = FaultServiceClient::new(channel).suspend(request).await;
     answer.is_err_and(|status| status.code() == Code::InvalidArgument)
 }
@@ -237,9 +236,9 @@ mod tests {
     use proto::ensemble::observe::v1::observe_service_server::{
         ObserveService, ObserveServiceServer,
     };
-    use tonic::Response;
     use tonic::transport::Server;
     use tonic::transport::server::TcpIncoming;
+    use tonic::{Request, Response};
 
     use super::*;
 

@@ -74,18 +74,15 @@ impl History {
         while self.entries.iter().skip(1).find(|entry| entry.is_snapshot).is_some_and(old) {
             self.drop_first();
         }
-        while self.bytes_limit < self.bytes && self.drop_first() {}
+        while self.bytes_limit < self.bytes {
+            self.drop_first();
+        }
     }
 
-    /// Drops the first snapshot and its frames. Returns false if the history is then empty.
-    fn drop_first(&mut self) -> bool {
-        loop {
-            let Some(first) = self.entries.pop_front() else { return false };
-            self.bytes -= first.bytes();
-            if self.entries.front().is_none_or(|next| next.is_snapshot) {
-                return !self.entries.is_empty();
-            }
-        }
+    /// Drops the first snapshot and its frames. The history must not be empty.
+    fn drop_first(&mut self) {
+        let frames = self.entries.iter().skip(1).take_while(|entry| !entry.is_snapshot).count();
+        self.bytes -= self.entries.drain(..=frames).map(|entry| entry.bytes()).sum::<usize>();
     }
 
     pub(super) fn oldest(&self) -> Option<u64> {

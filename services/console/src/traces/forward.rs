@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 use tracing::{info, warn};
 
@@ -141,8 +141,7 @@ async fn send(
     batch: Batch,
 ) -> Result<ExportTraceServiceResponse, Status> {
     client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut request = Request::new(batch);
-    request.set_timeout(DEADLINE);
+    let request = chassis::client::request(batch, DEADLINE);
     let codec = ProstCodec::<Batch, ExportTraceServiceResponse>::default();
     let response = client.unary(request, PathAndQuery::from_static(PATH), codec).await?;
     Ok(response.into_inner())

@@ -114,14 +114,7 @@ struct Span {
     error: Option<String>,
     /// Integers that JavaScript would round are strings.
     attributes: Json,
-    events: Vec<Event>,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize)]
-struct Event {
-    /// Milliseconds since 1970.
-    at: f64,
-    name: String,
+    events: Vec<Json>,
 }
 
 impl Trace {
@@ -178,9 +171,9 @@ impl Span {
         let node = text(&span.attributes, NODE).or_else(|| text(&resource, NODE));
         let parent = &span.parent_span_id;
         let events = span.events.iter().take(EVENTS_LIMIT);
-        let event = |it: &otlp::span::Event| Event {
-            at: milliseconds_since_1970(it.time_unix_nano),
-            name: it.name.clone(),
+        let event = |it: &otlp::span::Event| {
+            let at = milliseconds_since_1970(it.time_unix_nano);
+            json!({ "at": at, "name": it.name })
         };
         Some(Self {
             span_id: hexadecimal(&span.span_id),

@@ -58,14 +58,10 @@ const FILES: &[(&str, &str)] = files![
 /// Serves the page compressed. Its length reveals no secret.
 pub(super) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
-        .route("/", get(async || page_file("index.html")))
-        .route("/page/{file}", get(async |Path(name): Path<String>| page_file(&name)))
+        .route("/", get(async || file(FILES, "index.html")))
+        .route("/page/{file}", get(async |Path(name): Path<String>| file(FILES, &name)))
         .route("/panel/{system}/{file}", get(async |Path(names): Path<_>| panel_file(names)))
         .layer(CompressionLayer::new())
-}
-
-fn page_file(name: &str) -> Response {
-    file(FILES, name)
 }
 
 fn panel_file((system, name): (String, String)) -> Response {

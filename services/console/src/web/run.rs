@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Console, QUEUE_TIMEOUT, json_response, parse_json, reject};
+use super::{Console, Json, QUEUE_TIMEOUT, json_response, reject};
 use crate::limits::{quote_large_integers, truncate_text};
 use crate::messages::{Action, Health, Nodes};
 use crate::traces::ConsoleSpan;
@@ -134,13 +134,8 @@ fn start(request: &RunRequest, browser: Browser) -> Result<Execution, String> {
 /// command is cancelled when the browser disconnects.
 pub(super) async fn run(
     State(console): State<Console>,
-    headers: HeaderMap,
-    body: Bytes,
+    Json(request): Json<RunRequest>,
 ) -> Response {
-    let request: RunRequest = match parse_json(&headers, &body) {
-        Ok(request) => request,
-        Err((status, reason)) => return reject(status, &reason),
-    };
     let decode =
         |(name, content): (&String, &String)| Some((name.clone(), STANDARD.decode(content).ok()?));
     let Some(files) = request.files.iter().map(decode).collect() else {

@@ -2,7 +2,6 @@
 //! reachable only on loopback. Requests from other sites are rejected, because the browser adds the
 //! cookie to them.
 
-use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
@@ -11,7 +10,7 @@ use chassis::channel::is_loopback;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Console, json_response, parse_json, reject};
+use super::{Console, Json, json_response, reject};
 
 const COOKIE: &str = "ensemble_session";
 
@@ -91,21 +90,13 @@ pub(super) async fn session(State(console): State<Console>, headers: HeaderMap) 
 }
 
 #[derive(Debug, Deserialize)]
-struct Login {
+pub(super) struct Login {
     token: String,
 }
 
-pub(super) async fn login(
-    State(console): State<Console>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Response {
-    let Login { token } = match parse_json(&headers, &body) {
-        Ok(login) => login,
-        Err((status, reason)) => return reject(status, &reason),
-    };
+pub(super) async fn login(State(console): State<Console>, Json(login): Json<Login>) -> Response {
     let session = &console.0.session;
-    if session.token.as_ref().is_some_and(|right| !constant_time_eq(&token, right)) {
+    if session.token.as_ref().is_some_and(|right| !constant_time_eq(&login.token, right)) {
         return reject(
             StatusCode::UNAUTHORIZED,
             "wrong token; see CONSOLE_TOKEN, or the log of the console",

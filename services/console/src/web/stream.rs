@@ -33,10 +33,7 @@ pub(super) async fn events(State(console): State<Console>) -> Response {
         }
         drop(permit);
     });
-    let headers = [
-        (header::CONTENT_TYPE, "text/event-stream; charset=utf-8"),
-        (header::CACHE_CONTROL, "no-store"),
-    ];
+    let headers = [(header::CONTENT_TYPE, "text/event-stream; charset=utf-8")];
     (headers, Body::from_stream(ReceiverStream::new(receiver))).into_response()
 }
 

@@ -1,7 +1,7 @@
 //! Adds services to a running topology, for `ensemble up`.
 
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -29,20 +29,17 @@ pub(crate) async fn run(
     context: &Context,
     topology: &Topology,
     folder: &Folder,
-    certs: Option<PathBuf>,
+    mut selection: Selection,
 ) -> Result<ExitCode> {
     let state = running(folder).await?;
     let own_certs = state.client_certs.as_deref().and_then(Path::parent);
     ensure!(
-        arguments.host == state.host && (certs.is_none() || certs.as_deref() == own_certs),
+        arguments.host == state.host
+            && (selection.certs.is_none() || selection.certs.as_deref() == own_certs),
         "the running topology uses another --host or other certificates; stop it first with \
          `ensemble down`"
     );
-    let selection = Selection {
-        profiles: arguments.profiles.clone(),
-        host: arguments.host,
-        certs: own_certs.map(Path::to_owned),
-    };
+    selection.certs = own_certs.map(Path::to_owned);
     let mut plan = topology.plan(&selection, &context.environment)?;
     let runs = |name: &str| state.service(name).is_some_and(|known| !known.state.is_over());
     plan.units.retain(|unit| !runs(&unit.service));

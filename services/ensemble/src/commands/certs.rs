@@ -167,14 +167,13 @@ const PRIVATE: u32 = 0o600;
 
 /// Replaces a file atomically.
 fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
+    let beside = path.with_added_extension("new");
     let write = || {
         // A file from an interrupted run may have other permissions.
         let _ = fs::remove_file(&beside);
         let mut file = OpenOptions::new().create_new(true).write(true).mode(mode).open(&beside)?;
         file.write_all(text.as_bytes())?;
-        replace_file(Path::new(&beside), path)
+        replace_file(&beside, path)
     };
     write().with_context(|| format!("cannot write {}", path.display()))
 }

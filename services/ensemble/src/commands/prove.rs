@@ -23,9 +23,6 @@ use self::site::{Processes, Volumes};
 use super::Context;
 use crate::supervisor::stop_signals;
 
-/// How long one call of a client may take, in seconds.
-const CALL_TIMEOUT: f64 = 1.0;
-
 /// The system, and how to prove it.
 #[derive(Clone, Debug)]
 pub(crate) struct Arguments {
@@ -154,11 +151,12 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let clients = options.clients;
     let plan = prove::Options { seed, length: options.length, clients, period, kinds };
     let proof = if options.running {
-        let processes = processes(workload, context, Volumes::new())?;
+        let processes = Processes::new(workload.system, context, Volumes::new())?;
         prove(workload, &plan, processes, signals).await?
     } else {
         let work = async |context: &Context, volumes| {
-            prove(workload, &plan, processes(workload, context, volumes)?, signals).await
+            prove(workload, &plan, Processes::new(workload.system, context, volumes)?, signals)
+                .await
         };
         site::with_topology(workload.system, &output.join("site"), context, work).await?
     };
@@ -171,10 +169,6 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let summary = show::summary(workload, seed, &proof, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
     Ok(if proof.holds() { ExitCode::SUCCESS } else { ExitCode::from(VIOLATED) })
-}
-
-fn processes(workload: &Workload, context: &Context, volumes: Volumes) -> Result<Processes> {
-    Processes::new(workload.system, CALL_TIMEOUT, context, volumes)
 }
 
 async fn prove(

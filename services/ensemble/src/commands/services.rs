@@ -51,17 +51,14 @@ pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<Exi
     let mut killed = Vec::new();
     for service in &target.state.services {
         let (name, phase) = (&service.service, service.state.name());
-        killed.push((
-            name,
-            service.pid.with_context(|| format!("{name} is not running: it is {phase}"))?,
-        ));
+        let pid = service.pid.with_context(|| format!("{name} is not running: it is {phase}"))?;
+        killed.push((name, pid));
     }
-    for (name, pid) in killed {
+    for &(name, pid) in &killed {
         send_signal(pid, Signal::Kill).with_context(|| format!("cannot kill {name}"))?;
     }
-    for before in &target.state.services {
-        let name = &before.service;
-        while target.state()?.service(name).is_some_and(|now| now.pid == before.pid) {
+    for (name, pid) in killed {
+        while target.state()?.service(name).is_some_and(|now| now.pid == Some(pid)) {
             target.pause(|| format!("{name} is still running")).await?;
         }
     }

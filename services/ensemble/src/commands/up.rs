@@ -62,11 +62,11 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
     let topology = context.topology()?;
     let certs = certs(&arguments, &topology)?;
     let folder = context.folder()?;
-    if !arguments.background && folder.holder()?.is_some() {
-        return add::run(&arguments, &context, &topology, &folder, certs).await;
-    }
     let profiles = arguments.profiles.clone();
     let selection = Selection { profiles, host: arguments.host, certs: certs.clone() };
+    if !arguments.background && folder.holder()?.is_some() {
+        return add::run(&arguments, &context, &topology, &folder, selection).await;
+    }
     topology.write_if_embedded()?;
     let plan = topology.plan(&selection, &context.environment)?;
     folder.make()?;

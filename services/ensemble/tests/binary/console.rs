@@ -104,26 +104,22 @@ impl Console {
         (last("answer").unwrap_or_default(), failure, trace)
     }
 
-    /// Reads the event stream until an event meets the condition, and returns it.
-    fn wait_for_event(&self, condition: impl Fn(&str, &Value) -> bool) -> Value {
-        let mut lines = BufReader::new(self.send("GET", "/events", "", "")).lines();
-        let mut kind = String::new();
-        loop {
-            let line = lines.next().expect("an open stream").expect("no timeout");
-            if let Some(event) = line.strip_prefix("event: ") {
-                event.clone_into(&mut kind);
-            } else if let Some(data) = line.strip_prefix("data: ") {
-                let event: Value = serde_json::from_str(data).expect("JSON");
-                if condition(&kind, &event) {
-                    return event;
-                }
-            }
-        }
+    /// Opens the event stream. The first event is a snapshot.
+    fn events(&self) -> impl Iterator<Item = Value> {
+        let lines = BufReader::new(self.send("GET", "/events", "", "")).lines();
+        let parse = |data: &str| serde_json::from_str::<Value>(data).expect("JSON");
+        lines.filter_map(move |line| line.expect("no timeout").strip_prefix("data: ").map(parse))
+    }
+
+    /// Reads events until the node with this key meets the condition, and returns the node.
+    fn wait_for_node(&self, key: &str, condition: impl Fn(&Value) -> bool) -> Value {
+        let mut nodes = self.events().filter_map(|it| it["nodes"].as_array().cloned()).flatten();
+        nodes.find(|node| node["key"] == key && condition(node)).expect("an open stream")
     }
 
     fn wait_until_all_serve(&self) {
         eventually("all processes serve", || {
-            let snapshot = self.wait_for_event(|kind, _| kind == "snapshot");
+            let snapshot = self.events().next().expect("a snapshot");
             let nodes = snapshot["nodes"].as_array()?;
             let serves = |node: &&Value| node["health"] == "serving" && node["view"].is_object();
             (nodes.iter().filter(serves).count() == SERVICES.len()).then_some(())
@@ -137,11 +133,6 @@ impl Console {
             (answer["complete"] == true).then_some(())
         });
     }
-}
-
-/// The node with this key in an event.
-fn node_of<'a>(event: &'a Value, key: &str) -> Option<&'a Value> {
-    event["nodes"].as_array()?.iter().find(|node| node["key"] == key)
 }
 
 /// The console has the log of A, which has lost its connection to B.
@@ -179,36 +170,22 @@ fn console_observes_runs_commands_and_injects_faults() {
     assert!(history["frames"].as_array().is_some_and(|frames| !frames.is_empty()), "{history}");
     let cut = json!({ "node": "overlay/A", "fault": "cut", "peers": ["B"] });
     assert_eq!(console.post("/break", &cut), (200, json!({ "ok": true })));
-    let is_cut = |node: &Value| {
+    console.wait_for_node("overlay/A", |node| {
         let neighbours = node["view"]["neighbours"].as_array();
         let lost = neighbours.is_some_and(|all| all.contains(&json!(["B", false])));
-        node["key"] == "overlay/A" && lost && node["faults"]["cut"][0]["peers"] == json!(["B"])
-    };
-    console.wait_for_event(|_, seen| {
-        seen["nodes"].as_array().is_some_and(|all| all.iter().any(is_cut))
+        lost && node["faults"]["cut"][0]["peers"] == json!(["B"])
     });
     assert_has_log(&console);
-    let sends = |node: &Value| {
-        node["key"] == "overlay/B" && node["traffic"]["C"].as_u64().is_some_and(|rate| rate > 0)
-    };
-    console.wait_for_event(|_, seen| {
-        seen["nodes"].as_array().is_some_and(|all| all.iter().any(sends))
-    });
+    console.wait_for_node("overlay/B", |node| node["traffic"]["C"].as_u64() > Some(0));
     let heal = json!({ "node": "overlay/A", "fault": "heal" });
     assert_eq!(console.post("/break", &heal), (200, json!({ "ok": true })));
     // The supervisor restarts a crashed process, and the console finds the new one.
-    let snapshot = console.wait_for_event(|kind, _| kind == "snapshot");
-    let before = node_of(&snapshot, "overlay/F").expect("a node")["started"].clone();
+    let before = console.wait_for_node("overlay/F", |_| true)["started"].clone();
     let crash = json!({ "node": "overlay/F", "fault": "crash" });
     assert_eq!(console.post("/break", &crash), (200, json!({ "ok": true })));
-    console.wait_for_event(|_, seen| {
-        let node = node_of(seen, "overlay/F");
-        node.is_some_and(|node| node["health"] == "serving" && node["started"] != before)
-    });
+    console.wait_for_node("overlay/F", |it| it["health"] == "serving" && it["started"] != before);
     site.succeed(&["stop", "overlay-f"]);
-    console.wait_for_event(|_, seen| {
-        node_of(seen, "overlay/F").is_some_and(|node| node["health"] == "unreachable")
-    });
+    console.wait_for_node("overlay/F", |node| node["health"] == "unreachable");
     site.succeed(&["start", "overlay-f"]);
     console.wait_until_all_serve();
     // An open stream does not prevent a clean shutdown.
@@ -268,11 +245,9 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         let (status, answer) = request(path, "", body);
         assert!(status == expected && answer.contains(words), "{path} {body}: {status} {answer}");
     }
-    let (status, _, answer) = console.request("GET", "/traces?least_ms=soon", &with, "");
-    assert!(status == 400 && answer.contains("use milliseconds"), "{status} {answer}");
-    let (status, _, answer) = console.request("GET", "/traces/zz", &with, "");
-    assert_eq!(status, 400, "{answer}");
     for (path, expected, words) in [
+        ("/traces?least_ms=soon", 400, "use milliseconds"),
+        ("/traces/zz", 400, "not a trace id"),
         ("/logs?node=overlay/Z", 404, "there is no overlay/Z"),
         ("/logs?node=overlay/A&level=shrill", 400, "level=shrill"),
         ("/logs?node=overlay/A&after=soon", 400, "after"),
@@ -355,9 +330,7 @@ fn browsers_without_certificate_reach_only_the_page() {
     let mut site = Site::new();
     site.succeed(&["certs"]);
     site.up(&["--tls"]);
-    let output = fs::read_to_string(site.output_file()).expect("a file");
-    let expected = format!("Console: https://127.0.0.1:{}/", site.console[0]);
-    assert!(output.contains(&expected), "{output}");
+    site.wait_for_output(&format!("Console: https://127.0.0.1:{}/", site.console[0]));
     let tls = Some(browser(&site));
     let console = Console { tls: tls.clone(), ..Console::of(&site) };
     console.wait_until_all_serve();

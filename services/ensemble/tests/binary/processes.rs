@@ -24,11 +24,10 @@ fn ctrl_c_stops_all_services() {
         assert!(row.contains(&format!("127.0.0.1:{port}")), "{row}");
         assert!(row.contains("healthy"), "{row}");
     }
-    let output = fs::read_to_string(site.output_file()).expect("a file");
     let page = format!("Console: http://127.0.0.1:{}/\n", site.console[0]);
     let next = ["Try next:", "overlay forward hello", "kill overlay-f"];
     for expected in [&["7 services are healthy after", &page], &next[..]].concat() {
-        assert!(output.contains(expected), "no {expected} in {output}");
+        site.wait_for_output(expected);
     }
 
     send(supervisor, Signal::INT);
@@ -95,7 +94,7 @@ fn restart_policy_limits_restarts() {
     site.write(".env", "");
     site.start(&[]);
     assert_eq!(site.wait_for_exit(), Some(1));
-    let output = fs::read_to_string(site.output_file()).expect("a file");
+    let output = site.wait_for_output("all services have ended");
     assert!(
         output.ends_with("ensemble: all services have ended, some with errors: first\n"),
         "{output}"
@@ -146,10 +145,7 @@ async fn up_waits_for_a_port_of_an_outgoing_connection() {
     from.set_zero_linger().expect("set");
     let connection = from.connect(to.local_addr().expect("bound")).await.expect("connected");
     site.start(&[]);
-    let expected = format!("port {}: it is in use by a connection", site.ports[3]);
-    eventually("`up` reports what it waits for", || {
-        fs::read_to_string(site.output_file()).expect("a file").contains(&expected).then_some(())
-    });
+    site.wait_for_output(&format!("port {}: it is in use by a connection", site.ports[3]));
     drop(connection);
     site.wait_until_healthy();
 }

@@ -70,11 +70,8 @@ fn up_adds_services_to_a_running_topology() {
     assert!(site.succeed(&["up"]).contains("one is already running"));
     // In the foreground, Ctrl-C stops only the added services.
     let second = site.start(&["two"]);
-    let output = |site: &Site| fs::read_to_string(site.output_file()).expect("a file");
-    eventually("the service is healthy", || {
-        output(&site).contains("two: 1 services are healthy after").then_some(())
-    });
-    assert!(output(&site).contains("pink | "), "its log is missing: {}", output(&site));
+    let output = site.wait_for_output("two: 1 services are healthy after");
+    assert!(output.contains("pink | "), "its log is missing: {output}");
     assert_eq!(site.ps()["profiles"], serde_json::json!(["one", "two"]));
     send(second, Signal::INT);
     assert_eq!(site.wait_for_exit(), Some(0));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -30,6 +30,7 @@ pub(crate) struct Site {
     children: Vec<Child>,
 }
 
+#[expect(clippy::disallowed_methods, reason = "polls a condition with a deadline")]
 pub(crate) fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     let until = Instant::now() + DEADLINE;
     loop {
@@ -37,13 +38,8 @@ pub(crate) fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>
             return value;
         }
         assert!(Instant::now() < until, "timeout: {what}");
-        pause();
+        std::thread::sleep(Duration::from_millis(10));
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "polls a condition with a deadline")]
-fn pause() {
-    std::thread::sleep(Duration::from_millis(10));
 }
 
 /// Whether a process runs. A zombie does not.
@@ -140,9 +136,10 @@ impl Site {
         error
     }
 
-    /// The file with the output of `up`.
-    pub(crate) fn output_file(&self) -> PathBuf {
-        self.path().join("output")
+    /// Waits until the output of `up` contains these words, and returns it.
+    pub(crate) fn wait_for_output(&self, words: &str) -> String {
+        let output = || fs::read_to_string(self.path().join("output")).expect("a file");
+        eventually(words, || Some(output()).filter(|output| output.contains(words)))
     }
 
     pub(crate) fn write(&self, path: &str, text: &str) {
@@ -164,7 +161,7 @@ impl Site {
     }
 
     pub(crate) fn start(&mut self, arguments: &[&str]) -> u32 {
-        let output = fs::File::create(self.output_file()).expect("a file");
+        let output = fs::File::create(self.path().join("output")).expect("a file");
         let errors = output.try_clone().expect("a file");
         let mut command = self.command(&[&["up"], arguments].concat());
         let child = command.stdout(output).stderr(errors).spawn().expect("started");

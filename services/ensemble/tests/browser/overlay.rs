@@ -1,7 +1,5 @@
 //! The view of the overlay with its animated requests, and the traces.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -117,11 +115,11 @@ fn traces(page: &Page) {
     page.click("#waterfall li:nth-child(3) .span-row");
     page.expect_text("#span-detail", "overlay-team-leader");
     page.click("#trace-export");
-    let trace = downloaded(page, "trace-");
+    let (_, trace) = page.downloaded("trace-");
     assert_eq!(spans(&trace), 7, "{trace}");
     page.click("a[href='#/traces']");
     page.click("#traces-export");
-    let all = downloaded(page, "traces");
+    let (_, all) = page.downloaded("traces");
     assert!(spans(&all) > 7, "{all}");
     // The page waits for a trace that has not arrived yet.
     let none = "0123456789abcdef0123456789abcdef";
@@ -145,19 +143,8 @@ fn traces(page: &Page) {
     page.expect_text("#traces-empty", "No trace matches");
 }
 
-fn downloaded(page: &Page, prefix: &str) -> Value {
-    let text = eventually("the file is downloaded", || {
-        let files = fs::read_dir(page.downloads()).expect("a folder").flatten();
-        let file = files.map(|file| file.path()).find(|path| {
-            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            name.starts_with(prefix) && name.ends_with(".json")
-        })?;
-        fs::read_to_string(file).ok().filter(|text| !text.is_empty())
-    });
-    serde_json::from_str(&text).expect("JSON")
-}
-
-fn spans(file: &Value) -> usize {
+fn spans(text: &str) -> usize {
+    let file: Value = serde_json::from_str(text).expect("JSON");
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let resources = list(&file["resourceSpans"]);
     let scopes = resources.iter().flat_map(|resource| list(&resource["scopeSpans"]));

@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
 pub(crate) use crate::browser::Page;
+use crate::site::eventually;
 
 /// The timeout of each check, in milliseconds. Only a failure takes so long.
 const TIMEOUT_MS: u64 = 240_000;
@@ -155,11 +156,20 @@ impl Page {
     /// Selects a file in a file input, which may be hidden.
     #[track_caller]
     pub(crate) fn upload(&self, css: &str, path: &Path) {
-        let found = json!({ "using": "css selector", "value": css });
-        let found = self.post("/element", &found);
-        let id = found[ELEMENT].as_str().expect("an element");
-        let path = json!({ "text": path.to_str().expect("text") });
-        self.post(&format!("/element/{id}/value"), &path);
+        self.use_element(css, "value", &json!({ "text": path.to_str().expect("text") }));
+    }
+
+    /// Waits until a JSON file with this prefix is downloaded. Returns its path and its text.
+    pub(crate) fn downloaded(&self, prefix: &str) -> (PathBuf, String) {
+        eventually("the file is downloaded", || {
+            let files = fs::read_dir(self.downloads()).expect("a folder").flatten();
+            let path = files.map(|file| file.path()).find(|path| {
+                let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+                name.starts_with(prefix) && name.ends_with(".json")
+            })?;
+            let text = fs::read_to_string(&path).ok().filter(|text| !text.is_empty())?;
+            Some((path, text))
+        })
     }
 
     /// Waits until the page has drawn this many frames.

@@ -1,13 +1,11 @@
 //! The view of Raft: commands, elections, and the history of the page.
 
 use std::fs;
-use std::path::PathBuf;
 
 use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::page::{Page, keys};
-use crate::site::eventually;
 use crate::untrusted;
 
 /// The node that the view shows as the leader.
@@ -161,7 +159,7 @@ fn check_playback_speed(page: &Page) {
 
 fn save_and_open(page: &Page, after: &str) {
     page.click("#save-file");
-    let path = eventually("the file is saved", || saved(page));
+    let (path, old) = page.downloaded("ensemble-");
     page.upload("#open-file", &path);
     page.expect_text("#connection", "File ensemble-");
     page.run("document.getElementById('scrubber').focus();", &[]);
@@ -172,18 +170,8 @@ fn save_and_open(page: &Page, after: &str) {
     fs::write(&wrong, "{}").expect("written");
     page.upload("#open-file", &wrong);
     page.expect_text("#history-error", "wrong.json: The file is not a saved history");
-    let old = fs::read_to_string(&path).expect("read");
     fs::write(&wrong, old.replacen("\"version\":2", "\"version\":1", 1)).expect("written");
     page.upload("#open-file", &wrong);
     page.expect_text("#history-error", "wrong.json: The file has version 1");
     page.expect_text("#connection", "Live");
-}
-
-/// Returns the saved file, if the download has finished.
-fn saved(page: &Page) -> Option<PathBuf> {
-    let files = fs::read_dir(page.downloads()).expect("a folder").flatten();
-    files.map(|file| file.path()).find(|path| {
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        name.starts_with("ensemble-") && name.ends_with(".json")
-    })
 }

@@ -70,7 +70,7 @@ fn hostile_history() -> Value {
             "successors": [{ "id": "18446744073709551615" }], "predecessor": { "id": TEXT } })
         ),
         node(&format!("{TEXT}/z"), TEXT, endless),
-        null_node(),
+        json!({ "key": "raft/null", "view": null, "faults": null, "traffic": [], "name": null }),
         json!(7),
         json!(null),
         json!([]),
@@ -86,10 +86,6 @@ fn hostile_history() -> Value {
         "frames": [{ "at": 2, "nodes": TEXT, "gone": [7, null], "events": [event, 7],
             "actions": [act, null] }, { "at": 3 }],
     })
-}
-
-fn null_node() -> Value {
-    json!({ "key": "raft/null", "view": null, "faults": null, "traffic": [], "name": null })
 }
 
 pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {

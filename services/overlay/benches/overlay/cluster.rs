@@ -50,7 +50,7 @@ pub(super) fn start_ours(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::R
     Process::start(id, command)
 }
 
-fn start_relay(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::Result<Process> {
+pub(super) fn start_relay(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::Result<Process> {
     let (id, _, next) = PLACES[index];
     let next = next.iter().map(|&next| addresses[next]).collect();
     Peer::Relay { name: id.into(), address: addresses[index], next, routed: false }.start()
@@ -65,17 +65,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts our processes, and waits for a complete answer.
-    pub(super) async fn ours() -> anyhow::Result<Self> {
-        Self::start(start_ours).await
-    }
-
-    /// Starts a relay, and waits for a complete answer.
-    pub(super) async fn relay() -> anyhow::Result<Self> {
-        Self::start(start_relay).await
-    }
-
-    async fn start(
+    /// Starts each process with `start`, and waits for a complete answer.
+    pub(super) async fn start(
         start: fn(usize, &[SocketAddr; 6]) -> anyhow::Result<Process>,
     ) -> anyhow::Result<Self> {
         let addresses = free_addresses();

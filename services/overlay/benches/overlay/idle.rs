@@ -28,7 +28,7 @@ pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
     section.add(Figure::new(what, "ms", ours.median).against(peer.median).goal(START_GOAL));
     let range = |spread: Spread| format!("{:.1} to {:.1} ms", spread.min, spread.max);
     section.note(format!("the leader starts in {}, the peer in {}", range(ours), range(peer)));
-    let cluster = Cluster::ours().await?;
+    let cluster = Cluster::start(start_ours).await?;
     let [address] = free_addresses();
     let mut peer = Peer::Health { address }.start()?;
     peer.serving(address, Duration::ZERO).await?;

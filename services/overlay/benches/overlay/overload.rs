@@ -5,7 +5,7 @@ use testing::bench::figures::{Figure, Goal, Section};
 
 use super::Pace;
 use super::clients::Clients;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, start_ours};
 use super::throughput::add_latencies;
 
 /// The number of clients with the best rate.
@@ -14,7 +14,7 @@ const BEST: usize = 64;
 const TOO_MANY: usize = 600;
 
 pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
-    let cluster = Cluster::ours().await?;
+    let cluster = Cluster::start(start_ours).await?;
     let mut ours = Clients::start("600 in flight", &cluster, TOO_MANY, pace).await?;
     let mut best = Clients::start("64 in flight", &cluster, BEST, pace).await?;
     for _ in 0..pace.rounds {

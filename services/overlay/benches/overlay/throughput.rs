@@ -6,7 +6,7 @@ use testing::bench::usage::largest_memory;
 
 use super::Pace;
 use super::clients::Clients;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, start_ours, start_relay};
 
 /// The numbers of clients, with a section for each.
 const IN_FLIGHT: [usize; 4] = [1, 16, 64, 100];
@@ -14,7 +14,7 @@ const IN_FLIGHT: [usize; 4] = [1, 16, 64, 100];
 const GOAL_IN_FLIGHT: usize = 64;
 
 pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
-    let (ours, peer) = (Cluster::ours().await?, Cluster::relay().await?);
+    let (ours, peer) = (Cluster::start(start_ours).await?, Cluster::start(start_relay).await?);
     let mut sections = Vec::new();
     for in_flight in IN_FLIGHT {
         let mut sides = [

@@ -1,6 +1,6 @@
 //! Starts the six processes on loopback, each on its own port. They are stopped with the test.
 
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -34,9 +34,9 @@ pub(crate) fn start(id: char, variables: &[(&str, impl AsRef<str>)]) -> Process 
 
 /// Processes A to F.
 pub(crate) struct Cluster {
-    addresses: Vec<(char, String)>,
+    addresses: BTreeMap<char, String>,
     variables: Vec<(&'static str, String)>,
-    processes: Vec<(char, Process)>,
+    processes: BTreeMap<char, Process>,
     tls: Option<PathBuf>,
 }
 
@@ -51,15 +51,12 @@ impl Cluster {
         variables: &[(&'static str, &str)],
         folder: Option<&Path>,
     ) -> Self {
-        let addresses: Vec<_> = ('A'..='F').map(|id| (id, free_address())).collect();
-        let mut moved = String::new();
-        for (id, address) in &addresses {
-            write!(moved, "{id}={address},").unwrap();
-        }
+        let addresses: BTreeMap<_, _> = ('A'..='F').map(|id| (id, free_address())).collect();
+        let moved: String = addresses.iter().map(|(id, at)| format!("{id}={at},")).collect();
         let mut all = vec![("OVERLAY_ADDRESSES", moved)];
         all.extend(variables.iter().map(|(name, value)| (*name, (*value).to_owned())));
         let tls = folder.map(Path::to_owned);
-        let mut cluster = Self { addresses, variables: all, processes: Vec::new(), tls };
+        let mut cluster = Self { addresses, variables: all, processes: BTreeMap::new(), tls };
         for id in 'A'..='F' {
             cluster.run(id);
         }
@@ -69,12 +66,12 @@ impl Cluster {
 
     /// Starts a process, and stops the old one if it is still running.
     pub(crate) fn run(&mut self, id: char) {
-        self.processes.retain(|(other, _)| *other != id);
+        self.processes.remove(&id);
         let mut variables = self.variables.clone();
         if let Some(folder) = &self.tls {
             variables.push(("CHASSIS_TLS_DIR", folder.join(id.to_string()).display().to_string()));
         }
-        self.processes.push((id, start(id, &variables)));
+        self.processes.insert(id, start(id, &variables));
     }
 
     /// Enables TLS with certificates from `folder/ID` for all processes that start from now on.
@@ -88,16 +85,15 @@ impl Cluster {
 
     /// Kills a process.
     pub(crate) fn kill(&mut self, id: char) {
-        self.processes.retain(|(other, _)| *other != id);
+        self.processes.remove(&id);
     }
 
     pub(crate) fn process(&mut self, id: char) -> &mut Process {
-        let found = self.processes.iter_mut().find(|(other, _)| *other == id);
-        &mut found.expect("it runs").1
+        self.processes.get_mut(&id).expect("it runs")
     }
 
     pub(crate) fn address(&self, id: char) -> &str {
-        &self.addresses.iter().find(|(other, _)| *other == id).unwrap().1
+        &self.addresses[&id]
     }
 
     pub(crate) fn connector(&self) -> Connector {

@@ -10,7 +10,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::cluster::{Cluster, PATIENCE, PATIENT, process};
+use crate::cluster::{Cluster, PATIENCE, PATIENT, process_many};
 
 #[tokio::test]
 async fn open_connections_do_not_prevent_the_shutdown() {
@@ -45,10 +45,7 @@ async fn assert_finishes_open_request(id: char) {
     let mut cluster = Cluster::start(&[PATIENT]).await;
     let client = cluster.client('A').await;
     cluster.process('F').signal(Signal::STOP);
-    let asking = tokio::spawn({
-        let client = client.clone();
-        async move { process(&client, b"x", PATIENCE).await }
-    });
+    let asking = process_many(&client, 1).remove(0);
     let last = cluster.client('E').await;
     while last.metrics(PATIENCE).await.unwrap().active == 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;

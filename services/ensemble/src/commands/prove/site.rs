@@ -28,6 +28,8 @@ use crate::{embedded, preflight};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one call of a client may take, in seconds.
+const CALL_TIMEOUT: f64 = 1.0;
 const COMPOSE: &str = "compose.yaml";
 const PORTS: Range<u16> = 22_000..32_000;
 /// The number of ports for one proof.
@@ -137,13 +139,8 @@ pub(super) struct Processes {
 }
 
 impl Processes {
-    pub(super) fn new(
-        system: &str,
-        call_timeout: f64,
-        context: &Context,
-        volumes: Volumes,
-    ) -> Result<Self> {
-        let terminal = Arc::new(Terminal::with_timeout(call_timeout, system, context)?);
+    pub(super) fn new(system: &str, context: &Context, volumes: Volumes) -> Result<Self> {
+        let terminal = Arc::new(Terminal::with_timeout(CALL_TIMEOUT, system, context)?);
         ensure!(
             !terminal.nodes(system).is_empty(),
             "{system} is not running; start it with `CHASSIS_FAULTS=on ensemble up {system}`"

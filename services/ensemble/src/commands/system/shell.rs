@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use command::Commands;
 
 use super::terminal::{Options, Terminal};
@@ -34,11 +34,8 @@ pub(super) async fn run(
             // Some old clients write the port as a separate word.
             ["connect", ref address @ ..] if !address.is_empty() => {
                 prompt = address.join(":");
-                if let Some(last) = Arc::into_inner(terminal) {
-                    terminal = Arc::new(last.connect(&prompt));
-                    continue;
-                }
-                bail!("a command is still running");
+                Arc::get_mut(&mut terminal).context("a command is still running")?.connect(&prompt);
+                continue;
             }
             _ => (),
         }

@@ -122,8 +122,8 @@ impl Terminal {
         Self { is_shell: true, ..self }
     }
 
-    pub(super) fn connect(self, address: &str) -> Self {
-        Self { endpoints: vec![address.to_owned()], ..self }
+    pub(super) fn connect(&mut self, address: &str) {
+        self.endpoints = vec![address.to_owned()];
     }
 
     /// Returns how to start the nodes if none is running and the user named none.
