@@ -32,14 +32,7 @@ enum Part {
 
 fn main() -> ExitCode {
     let Cli { options, libzmq } = Cli::parse();
-    bench::run(options.measure(async |part| {
-        let rounds = if options.quick { (3, 0.3) } else { (11, 1.5) };
-        let (clients, window, goal) = match part {
-            Part::LockStep => (8, 1, 0.8),
-            Part::Window => (1, 1000, 0.35),
-        };
-        measure(&libzmq, clients, window, goal, rounds).await
-    }))
+    bench::run(options.measure(async |part| measure(&libzmq, part, options.quick).await))
 }
 
 struct Side {
@@ -89,29 +82,19 @@ impl Side {
     }
 }
 
-async fn measure(
-    libzmq: &PathBuf,
-    clients: usize,
-    window: usize,
-    goal: f64,
-    (rounds, seconds): (usize, f64),
-) -> anyhow::Result<Vec<Section>> {
+async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
+    let (rounds, seconds) = if quick { (3, 0.3) } else { (11, 1.5) };
+    let (clients, window, goal) = match part {
+        Part::LockStep => (8, 1, 0.8),
+        Part::Window => (1, 1000, 0.35),
+    };
     let ports: [SocketAddr; 8] = free_addresses();
     let mut ours = Command::new(env!("CARGO_BIN_EXE_broker"));
     ours.env_clear().env("CHASSIS_TIED", "on");
-    for (name, address) in [
-        "BROKER_SERVICE_PORT",
-        "BROKER_SIDE_PORT",
-        "BROKER_CLIENT_INPUTS",
-        "BROKER_CLIENT_OUTPUTS",
-        "BROKER_WORKER_INPUTS",
-        "BROKER_WORKER_OUTPUTS",
-    ]
-    .iter()
-    .zip(ports)
-    {
-        ours.env(name, address.port().to_string());
-    }
+    ours.env("BROKER_SERVICE_PORT", ports[0].port().to_string());
+    ours.env("BROKER_SIDE_PORT", ports[1].port().to_string());
+    // The four ports of the lab.
+    ours.args(ports[2..6].iter().map(|address| address.port().to_string()));
     let (front, back) = (ports[6], ports[7]);
     let mut proxy = Command::new(libzmq);
     proxy.arg("proxy").args([front, back].map(|address| format!("tcp://{address}")));

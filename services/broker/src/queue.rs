@@ -214,90 +214,74 @@ mod tests {
         Caller::Client(peer, vec![Bytes::new()])
     }
 
-    /// The effects of some steps.
-    fn effects(queue: &mut Queue, step: impl FnOnce(&mut Queue, &mut Vec<Effect>)) -> Vec<Effect> {
-        let mut out = Vec::new();
-        step(queue, &mut out);
-        out
-    }
-
     #[test]
     fn requests_go_to_the_least_busy_worker_of_their_kind() {
-        let mut queue = Queue::default();
-        let assigned = effects(&mut queue, |queue, out| {
-            queue.request(START, client(9), "gcd 1 2".into(), out);
-            queue.join(1, "isprime".into(), out);
-            queue.join(2, "gcd".into(), out);
-            queue.join(3, "isprime".into(), out);
-            for _ in 0..2 {
-                queue.request(START, client(9), "isprime 7".into(), out);
-            }
-        });
+        let (mut queue, mut out) = (Queue::default(), Vec::new());
+        queue.request(START, client(9), "gcd 1 2".into(), &mut out);
+        queue.join(1, "isprime".into(), &mut out);
+        queue.join(2, "gcd".into(), &mut out);
+        queue.join(3, "isprime".into(), &mut out);
+        for _ in 0..2 {
+            queue.request(START, client(9), "isprime 7".into(), &mut out);
+        }
         let assign = |worker, id, line: &'static str| Effect::Assign(worker, id, line.into());
         let expected =
             [assign(2, 1, "gcd 1 2"), assign(1, 2, "isprime 7"), assign(3, 3, "isprime 7")];
-        assert_eq!(assigned, expected);
-        let answered = effects(&mut queue, |queue, out| {
-            // Neither a stranger nor a worker with another request can answer.
-            queue.answer(8, 2, "no".into(), out);
-            queue.answer(3, 2, "no".into(), out);
-            queue.answer(1, 2, "7 is prime".into(), out);
-            queue.answer(1, 2, "twice".into(), out);
-        });
-        assert_eq!(answered, [Effect::Answer(client(9), "7 is prime".into())]);
+        assert_eq!(out, expected);
+        out.clear();
+        // Neither a stranger nor a worker with another request can answer.
+        queue.answer(8, 2, "no".into(), &mut out);
+        queue.answer(3, 2, "no".into(), &mut out);
+        queue.answer(1, 2, "7 is prime".into(), &mut out);
+        queue.answer(1, 2, "twice".into(), &mut out);
+        assert_eq!(out, [Effect::Answer(client(9), "7 is prime".into())]);
     }
 
     #[test]
     fn requests_of_a_dead_worker_are_done_by_others() {
-        let mut queue = Queue::default();
-        let deaths = effects(&mut queue, |queue, out| {
-            queue.join(1, "gcd".into(), out);
-            queue.request(START, client(9), "gcd deadly".into(), out);
-            queue.request(START, client(9), "gcd 4 6".into(), out);
-            for worker in 2..5 {
-                queue.leave(worker - 1, out);
-                queue.join(worker, "gcd".into(), out);
-            }
-        });
+        let (mut queue, mut out) = (Queue::default(), Vec::new());
+        queue.join(1, "gcd".into(), &mut out);
+        queue.request(START, client(9), "gcd deadly".into(), &mut out);
+        queue.request(START, client(9), "gcd 4 6".into(), &mut out);
+        for worker in 2..5 {
+            queue.leave(worker - 1, &mut out);
+            queue.join(worker, "gcd".into(), &mut out);
+        }
         let times = |id| {
             let assigned =
                 |effect: &&Effect| matches!(effect, Effect::Assign(_, it, _) if *it == id);
-            deaths.iter().filter(assigned).count()
+            out.iter().filter(assigned).count()
         };
         assert_eq!((times(1), times(2)), (3, 4));
         let error = "error: several workers died of this request";
-        assert!(deaths.contains(&Effect::Answer(client(9), error.into())), "{deaths:?}");
+        assert!(out.contains(&Effect::Answer(client(9), error.into())), "{out:?}");
         let View { waiting, assigned, failed, retried, .. } = queue.view();
         assert_eq!((waiting, assigned, failed, retried), (0, 1, 1, 5));
     }
 
     #[test]
     fn requests_without_a_worker_fail_after_the_deadline() {
-        let mut queue = Queue::default();
-        let failed = effects(&mut queue, |queue, out| {
-            queue.request(START, client(9), "gcd 4 6".into(), out);
-            // No client waits for this answer.
-            queue.request(START, Caller::Everyone, "gcd 4 6".into(), out);
-            queue.tick(DEADLINE - Duration::from_millis(1), out);
-            assert!(out.is_empty());
-            queue.tick(DEADLINE, out);
-            queue.join(1, "gcd".into(), out);
-        });
+        let (mut queue, mut out) = (Queue::default(), Vec::new());
+        queue.request(START, client(9), "gcd 4 6".into(), &mut out);
+        // No client waits for this answer.
+        queue.request(START, Caller::Everyone, "gcd 4 6".into(), &mut out);
+        queue.tick(DEADLINE - Duration::from_millis(1), &mut out);
+        assert!(out.is_empty());
+        queue.tick(DEADLINE, &mut out);
+        queue.join(1, "gcd".into(), &mut out);
         let error = "error: no worker has answered in time; is one running?";
-        assert_eq!(failed, [Effect::Answer(client(9), error.into())]);
+        assert_eq!(out, [Effect::Answer(client(9), error.into())]);
     }
 
     #[test]
     fn queue_and_workers_have_limits() {
-        let mut queue = Queue::default();
-        let effects = effects(&mut queue, |queue, out| {
-            queue.join(1, "gcd".into(), out);
-            for _ in 0..=REQUESTS_LIMIT {
-                queue.request(START, client(9), "gcd 4 6".into(), out);
-            }
-        });
-        assert_eq!(effects.len(), WORKER_LIMIT + 1);
-        assert!(matches!(effects.last(), Some(Effect::Answer(..))));
+        let (mut queue, mut out) = (Queue::default(), Vec::new());
+        queue.join(1, "gcd".into(), &mut out);
+        for _ in 0..=REQUESTS_LIMIT {
+            queue.request(START, client(9), "gcd 4 6".into(), &mut out);
+        }
+        assert_eq!(out.len(), WORKER_LIMIT + 1);
+        assert!(matches!(out.last(), Some(Effect::Answer(..))));
         assert_eq!(queue.view().waiting, REQUESTS_LIMIT - WORKER_LIMIT);
     }
 }

@@ -5,10 +5,9 @@ mod flaws;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
 
 use bytes::Bytes;
-use prove::{CallInProgress, Client, Failure, FaultKind, Faults, History, Judgement, Workload};
+use prove::{CallInProgress, Client, Failure, Faults, History, Judgement, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -30,11 +29,9 @@ pub static WORKLOAD: Workload = Workload {
     finish: None,
     judge,
     faults: Faults {
-        role: "broker",
-        kinds: &[FaultKind::Kill, FaultKind::Freeze],
         at_once: |nodes| nodes,
         is_target: |view| view["service_port"].is_u64(),
-        repair: Duration::ZERO,
+        ..Faults::of_processes("broker")
     },
     flaws: flaws::FLAWS,
 };

@@ -101,14 +101,11 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     let (round, rounds) = if cli.options.quick { (1, 1) } else { (5, 5) };
     let round = Duration::from_secs(round);
-    bench::run(async {
-        let measure = async |part| match part {
-            Part::Rate => rate(&cli, round, rounds).await,
-            Part::Failover => failover(&cli, rounds).await,
-            Part::Idle => idle(4 * round).await,
-        };
-        cli.options.measure(measure).await
-    })
+    bench::run(cli.options.measure(async |part| match part {
+        Part::Rate => rate(&cli, round, rounds).await,
+        Part::Failover => failover(&cli, rounds).await,
+        Part::Idle => idle(4 * round).await,
+    }))
 }
 
 /// Each node has a sender and a receiver.

@@ -96,12 +96,13 @@ impl Checks for GroupChecks {
 mod tests {
     use command::checks::Checker;
     use serde_json::json;
+    use testing::checks::{Actor, BEGIN, Stage};
 
     use super::*;
 
     /// The verdicts after two nodes have delivered batches with these clocks and texts.
     fn verdicts(members: &[u64], nodes: [&[(u64, &str)]; 2]) -> Vec<Option<bool>> {
-        let mut checker = Checker::new(all());
+        let mut stage = Stage { checker: Checker::new(all()), at: BEGIN };
         for (key, batches) in ["multicast/1", "multicast/2"].into_iter().zip(nodes) {
             let batch = |(clock, text): &(u64, &str)| {
                 json!({
@@ -111,12 +112,9 @@ mod tests {
             let batches = batches.iter().map(batch).collect::<Vec<_>>();
             let view =
                 json!({ "phase": "member", "nodes": 3, "members": members, "batches": batches });
-            let (view, started) = (Some(&view), Some(1));
-            let (reachable, faulty) = (true, false);
-            let name = &key[10..];
-            checker.observe(1, &Observation { key, name, view, reachable, started, faulty });
+            stage.see(&Actor::new(key, view));
         }
-        checker.all().iter().map(|guarantee| guarantee.holds).collect()
+        stage.checker.all().iter().map(|guarantee| guarantee.holds).collect()
     }
 
     #[test]

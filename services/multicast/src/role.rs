@@ -10,7 +10,7 @@ use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, Multicast};
 use protocol::NodeId;
 
-use crate::service::{Handler, NodeList, Service};
+use crate::service::{NodeList, Service};
 
 /// More nodes make each message slower, because all of them acknowledge it.
 const NODES_LIMIT: usize = 15;
@@ -42,8 +42,8 @@ pub static NODE: Role = Role {
     variables: (Settings::PREFIX, Settings::VARIABLES),
     arguments: &["MULTICAST_ID"],
     address: |environment| {
-        let plan = Plan::of(&environment.read()?)?;
-        chassis::resolve(&plan.me.address, "the node")
+        let (me, _) = check_settings(&environment.read()?)?;
+        chassis::resolve(&me.address, "the node")
     },
     other_addresses: |_| Ok(Vec::new()),
     start: |chassis| Box::pin(run(chassis)),
@@ -52,51 +52,32 @@ pub static NODE: Role = Role {
 /// Every role of the group.
 pub static ROLES: &[&Role] = &[&NODE];
 
-/// The checked settings.
-struct Plan {
-    me: Peer,
-    nodes: Vec<Peer>,
-    group: String,
-    heartbeat: Duration,
-    suspect_after: Duration,
-}
-
-impl Plan {
-    fn of(settings: &Settings) -> anyhow::Result<Self> {
-        let (text, source) = match &settings.nodes {
-            Some(nodes) => (nodes.clone(), "MULTICAST_NODES"),
-            None => {
-                let file = &settings.peers;
-                let text = std::fs::read_to_string(file).with_context(|| {
-                    format!("{file}: write it, or set MULTICAST_NODES=1=host:port,2=host:port,…")
-                })?;
-                (text, file.as_str())
-            }
-        };
-        let nodes = parse_nodes(&text).with_context(|| source.to_owned())?;
-        let names = nodes.iter().map(|node| &*node.name).collect::<Vec<_>>().join(", ");
-        let me = nodes.iter().find(|node| node.name == settings.id).cloned();
-        let me = me.with_context(|| {
-            format!("MULTICAST_ID={}: no such node in {source}, only {names}", settings.id)
-        })?;
-        let (heartbeat, suspect) = (settings.heartbeat_ms, settings.suspect_ms);
-        ensure!(
-            (1..=60_000).contains(&heartbeat),
-            "MULTICAST_HEARTBEAT_MS={heartbeat}: 1 to 60,000"
-        );
-        ensure!(
-            (2 * heartbeat..=600_000).contains(&suspect),
-            "MULTICAST_SUSPECT_MS={suspect}: at least twice MULTICAST_HEARTBEAT_MS={heartbeat}, or \
-             nodes that are alive are removed; at most 600,000"
-        );
-        Ok(Self {
-            me,
-            nodes,
-            group: settings.group.clone(),
-            heartbeat: Duration::from_millis(heartbeat),
-            suspect_after: Duration::from_millis(suspect),
-        })
-    }
+/// Checks the settings. Returns this node, and all nodes.
+fn check_settings(settings: &Settings) -> anyhow::Result<(Peer, Vec<Peer>)> {
+    let (text, source) = match &settings.nodes {
+        Some(nodes) => (nodes.clone(), "MULTICAST_NODES"),
+        None => {
+            let file = &settings.peers;
+            let text = std::fs::read_to_string(file).with_context(|| {
+                format!("{file}: write it, or set MULTICAST_NODES=1=host:port,2=host:port,…")
+            })?;
+            (text, file.as_str())
+        }
+    };
+    let nodes = parse_nodes(&text).with_context(|| source.to_owned())?;
+    let names = nodes.iter().map(|node| &*node.name).collect::<Vec<_>>().join(", ");
+    let me = nodes.iter().find(|node| node.name == settings.id).cloned();
+    let me = me.with_context(|| {
+        format!("MULTICAST_ID={}: no such node in {source}, only {names}", settings.id)
+    })?;
+    let (heartbeat, suspect) = (settings.heartbeat_ms, settings.suspect_ms);
+    ensure!((1..=60_000).contains(&heartbeat), "MULTICAST_HEARTBEAT_MS={heartbeat}: 1 to 60,000");
+    ensure!(
+        (2 * heartbeat..=600_000).contains(&suspect),
+        "MULTICAST_SUSPECT_MS={suspect}: at least twice MULTICAST_HEARTBEAT_MS={heartbeat}, or \
+         nodes that are alive are removed; at most 600,000"
+    );
+    Ok((me, nodes))
 }
 
 /// Reads `1=host:port,2=host:port`, or `{"l1": "host:port", "l2": "host:port"}`.
@@ -125,40 +106,40 @@ fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
 }
 
 async fn run(chassis: Chassis) -> anyhow::Result<()> {
-    let plan = Plan::of(&chassis.environment.read()?)?;
-    let me = plan.me.clone();
+    let settings: Settings = chassis.environment.read()?;
+    let (me, nodes) = check_settings(&settings)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let protocol = Multicast::new(Config {
         me: me.id,
-        nodes: plan.nodes.iter().map(|node| node.id).collect(),
+        nodes: nodes.iter().map(|node| node.id).collect(),
         incarnation: now.as_millis() as u64,
-        heartbeat: plan.heartbeat,
-        suspect_after: plan.suspect_after,
+        heartbeat: Duration::from_millis(settings.heartbeat_ms),
+        suspect_after: Duration::from_millis(settings.suspect_ms),
         history_limit: HISTORY_LIMIT,
     });
     let (inbox, receiver) = Inbox::new();
-    let identity = Identity { system: "multicast", version: 1, cluster: plan.group, me };
-    let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), NodeList(plan.nodes.clone()));
-    for node in plan.nodes {
+    let identity =
+        Identity { system: "multicast", version: 1, cluster: settings.group, me: me.clone() };
+    let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), NodeList(nodes.clone()));
+    for node in nodes {
         peers.add(node);
     }
-    let service = Service::new(&chassis, inbox.clone());
+    let service = Service::new(&chassis, inbox.clone(), peers.clone());
     let services = service.add_to(Services::default().with(peers.service()));
-    let (handler, replaced) = Handler::new(service, peers.clone());
-    let driver = drive(plan.me.id, protocol, handler, receiver, chassis.faults.clone());
+    let driver = drive(me.id, protocol, service.clone(), receiver, chassis.faults.clone());
     let rejected = peers.clone();
     let driver = async move {
         tokio::select! {
             ended = driver => ended,
             reason = rejected.rejected() => Err(reason),
-            Ok(()) = replaced => bail!(
+            () = service.replaced() => bail!(
                 "another process runs as this node: give each its own MULTICAST_ID, and set the \
                  clock of this machine"
             ),
         }
     };
     let named = move |name: &str| peers.named(name);
-    chassis.serve_protocol(&plan.me.name, services, inbox, named, |_| (), driver).await
+    chassis.serve_protocol(&me.name, services, inbox, named, |_| (), driver).await
 }
 
 #[cfg(test)]

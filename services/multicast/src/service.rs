@@ -16,7 +16,7 @@ use proto::ensemble::multicast::v1::multicast_service_server::{
     MulticastService, MulticastServiceServer,
 };
 use protocol::{Input, NodeId};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
@@ -36,37 +36,49 @@ pub(crate) struct Service(Arc<Shared>);
 
 struct Shared {
     inbox: Inbox<Multicast>,
+    peers: Peers<Multicast>,
     /// Author and number of the posts whose callers wait. They receive whether it was delivered.
     callers: Mutex<BTreeMap<(u64, u64), oneshot::Sender<bool>>>,
     history: Mutex<History>,
     last: watch::Sender<Stamp>,
     phase: watch::Sender<Phase>,
+    is_ready: watch::Sender<bool>,
+    replaced: Notify,
     events: Events,
     shutdown: Shutdown,
 }
 
 impl Service {
-    pub(crate) fn new(chassis: &Chassis, inbox: Inbox<Multicast>) -> Self {
+    pub(crate) fn new(chassis: &Chassis, inbox: Inbox<Multicast>, peers: Peers<Multicast>) -> Self {
         Self(Arc::new(Shared {
             inbox,
+            peers,
             callers: Mutex::default(),
             history: Mutex::new(History::new(HISTORY_LIMIT)),
             last: watch::Sender::new(Stamp::ZERO),
             phase: watch::Sender::new(Phase::Joining),
+            is_ready: watch::Sender::new(false),
+            replaced: Notify::new(),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
         }))
     }
 
     pub(crate) fn add_to(&self, services: Services) -> Services {
-        let (ready, receiver) = watch::channel(false);
-        let mut phase = self.0.phase.subscribe();
-        tokio::spawn(async move {
-            while phase.changed().await.is_ok() {
-                ready.send_replace(*phase.borrow_and_update() == Phase::Member);
-            }
-        });
-        services.with_ready(MulticastServiceServer::new(self.clone()), receiver)
+        services.with_ready(MulticastServiceServer::new(self.clone()), self.0.is_ready.subscribe())
+    }
+
+    /// Waits until another process runs as this node.
+    pub(crate) async fn replaced(&self) {
+        self.0.replaced.notified().await;
+    }
+
+    fn answer(&self, author: u64, number: u64, delivered: bool) {
+        let mut callers = self.0.callers.lock().expect("no holder panics");
+        if let Some(caller) = callers.remove(&(author, number)) {
+            // The caller may have stopped waiting.
+            let _ = caller.send(delivered);
+        }
     }
 
     /// Fails unless this node takes part.
@@ -226,32 +238,9 @@ impl MulticastService for Service {
     }
 }
 
-/// Performs the effects of the protocol.
-pub(crate) struct Handler {
-    service: Service,
-    peers: Peers<Multicast>,
-    replaced: Option<oneshot::Sender<()>>,
-}
-
-impl Handler {
-    /// Creates a handler, and a receiver that learns when another process runs as this node.
-    pub(crate) fn new(service: Service, peers: Peers<Multicast>) -> (Self, oneshot::Receiver<()>) {
-        let (sender, replaced) = oneshot::channel();
-        (Self { service, peers, replaced: Some(sender) }, replaced)
-    }
-
-    fn answer(&self, author: u64, number: u64, delivered: bool) {
-        let mut callers = self.service.0.callers.lock().expect("no holder panics");
-        if let Some(caller) = callers.remove(&(author, number)) {
-            // The caller may have stopped waiting.
-            let _ = caller.send(delivered);
-        }
-    }
-}
-
-impl EffectHandler<Multicast> for Handler {
+impl EffectHandler<Multicast> for Service {
     fn notify(&mut self, notice: Notice) {
-        let Shared { history, last, phase, events, .. } = &*self.service.0;
+        let Shared { history, last, phase, events, .. } = &*self.0;
         match notice {
             Notice::Delivered(batch) => {
                 if !batch.members.is_empty() {
@@ -276,13 +265,9 @@ impl EffectHandler<Multicast> for Handler {
                     Phase::CutOff => "cannot reach a majority of the nodes, and has stopped",
                 });
                 phase.send_replace(new);
+                self.0.is_ready.send_replace(new == Phase::Member);
             }
-            Notice::Replaced => {
-                if let Some(replaced) = self.replaced.take() {
-                    // The process may be ending already.
-                    let _ = replaced.send(());
-                }
-            }
+            Notice::Replaced => self.0.replaced.notify_one(),
         }
     }
 
@@ -291,7 +276,7 @@ impl EffectHandler<Multicast> for Handler {
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
-        self.peers.send(to, &message);
+        self.0.peers.send(to, &message);
     }
 }
 

@@ -3,11 +3,9 @@
 
 mod flaws;
 
-use std::time::Duration;
-
 use chassis::client::AnyNode;
 use num_bigint::BigInt;
-use prove::{Client, Failure, FaultKind, Faults, History, Judgement, Violation, Workload};
+use prove::{Client, Failure, Faults, History, Judgement, Violation, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -27,11 +25,9 @@ pub static WORKLOAD: Workload = Workload {
     finish: None,
     judge: |history| vec![has_right_squares(history), has_all_results(history)],
     faults: Faults {
-        role: "pipeline",
-        kinds: &[FaultKind::Kill, FaultKind::Freeze],
         at_once: |nodes| nodes / 2,
         is_target: |view| view["role"] == "active",
-        repair: Duration::ZERO,
+        ..Faults::of_processes("pipeline")
     },
     flaws: flaws::FLAWS,
 };

@@ -78,12 +78,13 @@ mod tests {
 
     #[test]
     fn numbers_of_64_bits_are_answered_exactly() {
-        for prime in ["2", "15492781", " 7\r", "18446744073709551557"] {
+        for prime in ["2", "3", "15492781", " 7\r", "18446744073709551557"] {
             assert_eq!(answer(prime), "is prime", "{prime}");
         }
-        for composite in ["0", "1", "561", "3215031751", "3825123056546413051"] {
+        for composite in ["0", "1", "561", "15492783", "3215031751", "3825123056546413051"] {
             assert_eq!(answer(composite), "is not prime", "{composite}");
         }
+        assert_eq!(answer(&u64::MAX.to_string()), "is not prime");
     }
 
     #[test]

@@ -2,9 +2,7 @@
 
 mod flaws;
 
-use std::time::Duration;
-
-use prove::{Client, Failure, FaultKind, Faults, History, Judgement, Workload};
+use prove::{Client, Failure, Faults, History, Judgement, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -19,13 +17,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(ask(client)),
     finish: None,
     judge,
-    faults: Faults {
-        role: "primes",
-        kinds: &[FaultKind::Kill, FaultKind::Freeze],
-        at_once: |_| 1,
-        is_target: |_| false,
-        repair: Duration::ZERO,
-    },
+    faults: Faults::of_processes("primes"),
     flaws: flaws::FLAWS,
 };
 

@@ -76,7 +76,6 @@ impl Checks for TaskChecks {
 
     fn reset(&mut self) {
         self.newest.clear();
-        self.overlap.reset();
     }
 
     fn verdicts(&mut self) -> Vec<&mut Verdict> {

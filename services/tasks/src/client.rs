@@ -18,7 +18,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::schedule::Schedule;
-use crate::task::{Chunk, Details, Filter, SPEC_LIMIT, Spec, Task, Worker};
+use crate::task::{Chunk, Details, Event, Filter, SPEC_LIMIT, Spec, Task, Worker};
 
 /// The most bytes of a message: a page of long tasks.
 const MESSAGE_LIMIT: usize = 64 * SPEC_LIMIT;
@@ -30,15 +30,6 @@ const MESSAGE_LIMIT: usize = 64 * SPEC_LIMIT;
 pub struct Client {
     masters: AnyNode,
     token: Option<Arc<str>>,
-}
-
-/// A piece of output, or the task when an attempt begins and at the end.
-#[derive(Clone, Debug)]
-pub enum Followed {
-    /// What the command wrote.
-    Output(Chunk),
-    /// The task.
-    Task(Box<Task>),
 }
 
 /// Adds the token to a request.
@@ -197,7 +188,7 @@ pub struct Following {
 
 impl Following {
     /// The next event, or `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Followed>, CallError> {
+    pub async fn next(&mut self) -> Result<Option<Event>, CallError> {
         loop {
             let events = match &mut self.events {
                 Some(events) => events,
@@ -220,14 +211,14 @@ impl Following {
                     if self.request.attempt == 0 && task.attempt != self.attempt {
                         (self.attempt, self.received, self.seen) = (task.attempt, 0, 0);
                     }
-                    return Ok(Some(Followed::Task(Box::new(task))));
+                    return Ok(Some(Event::Task(Box::new(task))));
                 }
                 Some(Ok(pb::FollowResponse { data, error, task: None })) => {
                     self.seen += 1;
                     if self.seen > self.received {
                         self.received = self.seen;
                         let chunk = Chunk { data: data.into(), is_error: error };
-                        return Ok(Some(Followed::Output(chunk)));
+                        return Ok(Some(Event::Output(chunk)));
                     }
                 }
                 Some(Err(status)) if status.code() == Code::NotFound => {

@@ -21,7 +21,6 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
 use self::dispatch::{Assignments, Session, Sessions};
-pub(crate) use self::following::Event;
 use self::following::Followers;
 use self::leases::Leases;
 use crate::database::Database;

@@ -21,9 +21,9 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::access::Access;
 use crate::client::wire;
-use crate::master::{Event, Master};
+use crate::master::Master;
 use crate::queue::{Action, Error};
-use crate::task::{Filter, SPEC_LIMIT};
+use crate::task::{Event, Filter, SPEC_LIMIT};
 
 /// The most bytes of a message.
 const MESSAGE_LIMIT: usize = 4 * SPEC_LIMIT;

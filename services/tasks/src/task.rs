@@ -46,19 +46,19 @@ pub struct Spec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub input: String,
     /// Time after which the command is stopped. Without it, the worker's own limit.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub time_limit_ms: u64,
     /// Tasks with a higher priority run first.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub priority: i32,
     /// Labels by which filters find the task.
     #[serde(skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
     /// How often the command may fail until the task has failed. Without it, once.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub attempts: u32,
     /// Time before the second attempt. It doubles with each further one.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub backoff_ms: u64,
     /// The task starts no earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,7 +70,7 @@ pub struct Spec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub key: String,
     /// Which workers run it.
-    #[serde(skip_serializing_if = "Target::is_any")]
+    #[serde(skip_serializing_if = "is_default")]
     pub target: Target,
 }
 
@@ -88,10 +88,6 @@ pub enum Target {
 }
 
 impl Target {
-    fn is_any(&self) -> bool {
-        *self == Self::Any
-    }
-
     /// The target as text, such as `gpu=yes,zone=a`. Equal targets have equal texts.
     pub(crate) fn to_text(&self) -> String {
         match self {
@@ -117,7 +113,7 @@ pub(crate) fn matches(target: &str, labels: &Labels) -> bool {
     target.is_empty() || target.split(',').all(has)
 }
 
-fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -272,7 +268,7 @@ pub struct Task {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
     /// Bytes of output that were not kept because of the worker's limit.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub dropped_bytes: i64,
 }
 
@@ -355,6 +351,15 @@ pub struct Chunk {
     pub data: Vec<u8>,
     /// Whether it wrote them to its standard error.
     pub is_error: bool,
+}
+
+/// A piece of output, or the task when an attempt begins and at the end.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// What the command wrote.
+    Output(Chunk),
+    /// The task.
+    Task(Box<Task>),
 }
 
 /// What a worker reports about an attempt.

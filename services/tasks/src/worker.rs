@@ -439,9 +439,7 @@ impl Worker {
             known.wish.send_replace(Wish::Kill);
         }
         // If it has ended already, nothing else removes it.
-        let has_ended =
-            |(_, report): &(u64, Report)| report.run == run && matches!(report.news, News::End(_));
-        if self.unacknowledged.iter().any(has_ended) {
+        if self.known.get(&run).is_some_and(|known| known.has_ended) {
             self.known.remove(&run);
         }
     }

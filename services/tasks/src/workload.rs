@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chassis::client::CallError;
 use chassis::platform::guardian::SHELL;
-use prove::{Client, Failure, FaultKind, Faults, History, Judgement, Violation, Workload};
+use prove::{Client, Failure, Faults, History, Judgement, Violation, Workload};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -45,12 +45,10 @@ pub static WORKLOAD: Workload = Workload {
     finish: Some(|client| Box::pin(read_all(client))),
     judge: |history| vec![ends_once(history), runs_alone(history)],
     faults: Faults {
-        role: "tasks",
-        kinds: &[FaultKind::Kill, FaultKind::Freeze],
         at_once: |nodes| nodes / 2,
         // A master.
         is_target: |view| view["queue"].is_object(),
-        repair: Duration::ZERO,
+        ..Faults::of_processes("tasks")
     },
     flaws: flaws::FLAWS,
 };

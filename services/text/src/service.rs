@@ -2,8 +2,7 @@
 //! clients.
 
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use chassis::Services;
 use chassis::status::invalid;
@@ -28,17 +27,10 @@ type Answers<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send>>;
 
 /// The services of one process. Clones share their counts.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Service(Arc<Counts>);
-
-#[derive(Debug, Default)]
-struct Counts {
-    received: AtomicU64,
-    answered: AtomicU64,
-    rejected: AtomicU64,
-}
+pub(crate) struct Service(Arc<Mutex<View>>);
 
 /// What observers see.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct View {
     /// Requests and numbers since the start.
     received: u64,
@@ -59,18 +51,16 @@ impl Service {
     }
 
     pub(crate) fn view(&self) -> View {
-        // Outcomes first: a request that arrives meanwhile must not have an outcome and no arrival.
-        let answered = self.0.answered.load(Ordering::SeqCst);
-        let rejected = self.0.rejected.load(Ordering::SeqCst);
-        View { received: self.0.received.load(Ordering::SeqCst), answered, rejected }
+        *self.0.lock().expect("no holder panics")
     }
 
     /// Counts a request and its outcome.
     fn answer<A>(&self, work: impl FnOnce() -> Result<A, Status>) -> Result<A, Status> {
-        self.0.received.fetch_add(1, Ordering::SeqCst);
+        self.0.lock().expect("no holder panics").received += 1;
         let answer = work();
-        let outcome = if answer.is_ok() { &self.0.answered } else { &self.0.rejected };
-        outcome.fetch_add(1, Ordering::SeqCst);
+        let mut view = self.0.lock().expect("no holder panics");
+        view.answered += u64::from(answer.is_ok());
+        view.rejected += u64::from(answer.is_err());
         answer
     }
 

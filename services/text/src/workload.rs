@@ -2,10 +2,8 @@
 
 mod flaws;
 
-use std::time::Duration;
-
 use chassis::client::AnyNode;
-use prove::{Client, Failure, FaultKind, Faults, History, Judgement, Workload};
+use prove::{Client, Failure, Faults, History, Judgement, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -23,13 +21,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(ask(client)),
     finish: None,
     judge,
-    faults: Faults {
-        role: "text",
-        kinds: &[FaultKind::Kill, FaultKind::Freeze],
-        at_once: |_| 1,
-        is_target: |_| false,
-        repair: Duration::ZERO,
-    },
+    faults: Faults::of_processes("text"),
     flaws: flaws::FLAWS,
 };
 

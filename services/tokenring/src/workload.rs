@@ -94,13 +94,14 @@ fn has_one_holder(history: &History) -> Judgement {
         locks.filter_map(|(place, call, answer)| Some((answer["fence"].as_u64()?, (place, call))));
     let locks: BTreeMap<_, _> = locks.collect();
     // The lock that lasted longest: its number, its calls, and until when it was certainly held.
-    let mut longest = (0, Vec::new(), 0);
+    let (mut longest, mut violation) = ((0, Vec::new(), 0), None);
     for (fence, (place, call)) in &locks {
         let is_same_token = longest.0 / HOPS == fence / HOPS;
         if is_same_token && call.ended_us < longest.2 {
             let reason = format!("lock {fence} was given before the end of lock {}", longest.0);
             let calls = longest.1.into_iter().chain([*place]).collect();
-            return judgement(locks.len(), Some(Violation { reason, calls }));
+            violation = Some(Violation { reason, calls });
+            break;
         }
         // A lock that was released was held until then. Others may have been revoked at once.
         let (calls, until_us) = match unlocks.get(&Some(*fence)) {
@@ -111,10 +112,6 @@ fn has_one_holder(history: &History) -> Judgement {
             longest = (*fence, calls, until_us);
         }
     }
-    judgement(locks.len(), None)
-}
-
-fn judgement(checked: usize, violation: Option<Violation>) -> Judgement {
     let title = "A token has one lock at a time, and the fencing numbers grow";
-    Judgement::new("tokenring/one-holder", title, checked, violation)
+    Judgement::new("tokenring/one-holder", title, locks.len(), violation)
 }

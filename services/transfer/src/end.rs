@@ -218,23 +218,15 @@ impl End {
         }
         let mut batch = std::mem::take(&mut self.batch);
         let header = DATA_HEADER + if shared.key.is_some() { SEAL_HEADER } else { 0 };
-        let datagrams = batch.datagrams.chunks_mut(batch.stride);
-        let mut slices = datagrams.zip(&batch.parts).map(|(datagram, part)| {
-            (part, IoSliceMut::new(&mut datagram[header..][..part.length as usize]))
-        });
+        let mut datagrams = batch.datagrams.chunks_mut(batch.stride);
         let file = self.file()?;
-        let mut next = slices.next();
-        while let Some((first, slice)) = next.take() {
-            let (mut end, mut row) = (first.at + first.length, vec![slice]);
-            for (part, slice) in slices.by_ref() {
-                if part.at != end {
-                    next = Some((part, slice));
-                    break;
-                }
-                end += part.length;
-                row.push(slice);
-            }
-            if read_vectored_at(file, &mut row, first.at)? as u64 != end - first.at {
+        for row in batch.parts.chunk_by(|one, next| one.at + one.length == next.at) {
+            let slices = row.iter().zip(&mut datagrams).map(|(part, datagram)| {
+                IoSliceMut::new(&mut datagram[header..][..part.length as usize])
+            });
+            let mut slices = slices.collect::<Vec<_>>();
+            let length = row.iter().map(|part| part.length).sum::<u64>();
+            if read_vectored_at(file, &mut slices, row[0].at)? as u64 != length {
                 return Err(io::Error::other("the file has become shorter while it was sent"));
             }
         }

@@ -5,9 +5,9 @@ mod flaws;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use prove::{Call, Failure, FaultKind, Faults, History, Judgement, Outcome, Violation, Workload};
+use prove::{Call, Failure, Faults, History, Judgement, Outcome, Violation, Workload};
 use rand::{Rng as _, RngCore as _};
 use serde_json::json;
 
@@ -29,13 +29,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(put_and_get(client)),
     finish: None,
     judge,
-    faults: Faults {
-        role: "transfer",
-        kinds: &[FaultKind::Kill, FaultKind::Freeze],
-        at_once: |_| 1,
-        is_target: |_| false,
-        repair: Duration::ZERO,
-    },
+    faults: Faults::of_processes("transfer"),
     flaws: flaws::FLAWS,
 };
 

@@ -12,12 +12,15 @@ const CLIENTS: u64 = 4;
 /// From one round to the next, in microseconds.
 const ROUND_US: u64 = 10_000;
 
+/// Draws an operation and its input.
+type Draw = fn(&mut StdRng) -> (&'static str, Value);
+
 /// Lets four clients ask at the same time, again and again. `request` draws an operation and its
 /// input, as the clients of the real service do. `serve` answers the inputs of one round, or some
 /// of them with `None` if it refuses.
 pub fn converse(
     seed: u64,
-    request: fn(&mut StdRng) -> (&'static str, Value),
+    request: Draw,
     mut serve: impl FnMut(&mut StdRng, &[Value]) -> Vec<Option<Value>>,
 ) -> Run {
     let (mut random, mut calls) = (StdRng::seed_from_u64(seed), Vec::new());
@@ -36,11 +39,22 @@ pub fn converse(
     Run { history: History { calls }, ..Run::default() }
 }
 
-/// Sometimes gives the answers of a round to the wrong clients.
-pub fn swap<T>(random: &mut StdRng, answers: &mut [T]) {
-    if random.random_bool(0.1) {
-        answers.rotate_left(1);
-    }
+/// Runs [`converse`] with a service that answers each input on its own.
+pub fn answer_each(seed: u64, request: Draw, answer: fn(&mut StdRng, &Value) -> Value) -> Run {
+    converse(seed, request, |random, inputs| {
+        inputs.iter().map(|input| Some(answer(random, input))).collect()
+    })
+}
+
+/// Runs [`converse`] with a service that sometimes gives its answers to the wrong clients.
+pub fn swap_answers(seed: u64, request: Draw, answer: fn(&Value) -> Value) -> Run {
+    converse(seed, request, |random, inputs| {
+        let mut answers: Vec<_> = inputs.iter().map(answer).map(Some).collect();
+        if random.random_bool(0.1) {
+            answers.rotate_left(1);
+        }
+        answers
+    })
 }
 
 /// Sometimes returns only the beginning of a text, as if the rest had not arrived yet.

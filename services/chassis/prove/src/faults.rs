@@ -52,6 +52,14 @@ pub struct Faults {
     pub repair: Duration,
 }
 
+impl Faults {
+    /// Kills and freezes the processes of a role, one at a time and without a preferred target.
+    pub const fn of_processes(role: &'static str) -> Self {
+        let kinds = &[FaultKind::Kill, FaultKind::Freeze];
+        Self { role, kinds, at_once: |_| 1, is_target: |_| false, repair: Duration::ZERO }
+    }
+}
+
 /// One fault, from its injection to its end.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Strike {

@@ -28,7 +28,7 @@ use std::pin::Pin;
 pub use command::Failure;
 
 pub use self::client::{CallInProgress, Client};
-pub use self::conversation::{converse, cut, swap};
+pub use self::conversation::{answer_each, converse, cut, swap_answers};
 pub use self::faults::{FaultKind, Faults, Strike};
 pub use self::history::{Call, History, Outcome};
 pub use self::judgement::{Judgement, Violation};

@@ -258,16 +258,13 @@ fn rounds(runs: u64) -> anyhow::Result<Section> {
 fn main() -> ExitCode {
     let Cli { options, serf } = Cli::parse();
     let (length, count) = if options.quick { (5, 5) } else { (30, 30) };
-    bench::run(async {
-        let measure = async |part| {
-            let section = match part {
-                Part::Rounds => rounds(count as u64),
-                Part::Idle => idle(&serf, Duration::from_secs(length)).await,
-                Part::Events => events(&serf, count).await,
-                Part::Deaths => deaths(&serf, count.div_ceil(10)).await,
-            };
-            Ok(vec![section?])
+    bench::run(options.measure(async |part| {
+        let section = match part {
+            Part::Rounds => rounds(count as u64),
+            Part::Idle => idle(&serf, Duration::from_secs(length)).await,
+            Part::Events => events(&serf, count).await,
+            Part::Deaths => deaths(&serf, count.div_ceil(10)).await,
         };
-        options.measure(measure).await
-    })
+        Ok(vec![section?])
+    }))
 }

@@ -1,7 +1,7 @@
 //! The rules of the primes server that `ensemble prove primes --flaw NAME` breaks.
 
 use num_bigint::BigUint;
-use prove::{Flaw, converse, cut, swap};
+use prove::{Flaw, answer_each, cut, swap_answers};
 use serde_json::Value;
 
 use super::{answer, line, request};
@@ -10,32 +10,17 @@ pub(super) static FLAWS: &[Flaw] = &[
     Flaw {
         name: "ignore-newline",
         about: "The server answers before the whole line has arrived",
-        run: |seed| {
-            converse(seed, request, |random, inputs| {
-                inputs.iter().map(|input| Some(answer(cut(random, line(input))))).collect()
-            })
-        },
+        run: |seed| answer_each(seed, request, |random, input| answer(cut(random, line(input)))),
     },
     Flaw {
         name: "swap-answers",
         about: "Two clients get each other's answers",
-        run: |seed| {
-            converse(seed, request, |random, inputs| {
-                let answers = inputs.iter().map(|input| Some(answer(line(input))));
-                let mut answers: Vec<_> = answers.collect();
-                swap(random, &mut answers);
-                answers
-            })
-        },
+        run: |seed| swap_answers(seed, request, |input| answer(line(input))),
     },
     Flaw {
         name: "trust-fermat",
         about: "The server trusts a test that some composite numbers pass, such as 341",
-        run: |seed| {
-            converse(seed, request, |_, inputs| {
-                inputs.iter().map(|input| Some(test_by_fermat(line(input)))).collect()
-            })
-        },
+        run: |seed| answer_each(seed, request, |_, input| test_by_fermat(line(input))),
     },
 ];
 
@@ -59,9 +44,7 @@ mod tests {
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
         prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| {
-            converse(seed, request, |_, inputs| {
-                inputs.iter().map(|input| Some(answer(line(input)))).collect()
-            })
+            answer_each(seed, request, |_, input| answer(line(input)))
         });
     }
 }

@@ -1,6 +1,5 @@
 //! A master and its workers with their default settings, and a bare tonic client.
 
-use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -49,7 +48,8 @@ impl Cluster {
             worker.serving(own, POLL_INTERVAL).await?;
             processes.push(worker);
         }
-        let client = connect(address)?;
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
+        let client = TaskServiceClient::new(endpoint.connect_lazy());
         let cluster = Self { folder, processes, client };
         cluster.until_connected(workers).await?;
         Ok(cluster)
@@ -89,11 +89,6 @@ impl Cluster {
             tokio::time::sleep(QUEUE_INTERVAL).await;
         }
     }
-}
-
-fn connect(address: SocketAddr) -> anyhow::Result<TaskServiceClient<Channel>> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
-    Ok(TaskServiceClient::new(endpoint.connect_lazy()))
 }
 
 /// A submission of a command for the shell.

@@ -45,17 +45,14 @@ enum Part {
 fn main() -> ExitCode {
     let Cli { options, python, redis } = Cli::parse();
     let (quick, peers) = (options.quick, Peers { python, redis });
-    bench::run(async {
-        let measure = async |part| {
-            let section = match part {
-                Part::Memory => parts::memory().await?,
-                Part::Latency => parts::latency(quick).await?,
-                Part::Submit => parts::submissions(quick).await?,
-                Part::Shell => parts::shell(&peers, quick).await?,
-                Part::Large => parts::large(quick).await?,
-            };
-            Ok(vec![section])
+    bench::run(options.measure(async |part| {
+        let section = match part {
+            Part::Memory => parts::memory().await?,
+            Part::Latency => parts::latency(quick).await?,
+            Part::Submit => parts::submissions(quick).await?,
+            Part::Shell => parts::shell(&peers, quick).await?,
+            Part::Large => parts::large(quick).await?,
         };
-        options.measure(measure).await
-    })
+        Ok(vec![section])
+    }))
 }

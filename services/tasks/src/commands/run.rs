@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use command::{Failure, Place, Session};
 use tokio::time::timeout;
 
-use crate::client::{Client, Followed};
-use crate::task::{Filter, Spec, State, Target, Task};
+use crate::client::Client;
+use crate::task::{Event, Filter, Spec, State, Target, Task};
 
 /// How long the masters may be away while a task is followed.
 const RECONNECT_DEADLINE: Duration = Duration::from_secs(15 * 60);
@@ -54,11 +54,11 @@ pub(super) async fn print(
     };
     while let Some(event) = next.with_context(reading)? {
         match event {
-            Followed::Output(chunk) => {
+            Event::Output(chunk) => {
                 let place = if chunk.is_error { Place::Error } else { Place::Output };
                 session.write(chunk.data, place).await;
             }
-            Followed::Task(task) => {
+            Event::Task(task) => {
                 let has_begun = last.as_ref().map_or(0, |last| last.attempt) < task.attempt;
                 if has_begun && task.spec.target == Target::All {
                     let mut parts = client.show(id).await.with_context(reading)?.parts;

@@ -8,7 +8,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 use super::Master;
 use crate::queue::Result;
-use crate::task::{Chunk, Run, Task};
+use crate::task::{Chunk, Event, Run, Task};
 
 /// How soon a change is found that another master has made.
 const SHARED_INTERVAL: Duration = Duration::from_millis(200);
@@ -16,13 +16,6 @@ const SHARED_INTERVAL: Duration = Duration::from_millis(200);
 const OWN_INTERVAL: Duration = Duration::from_secs(10);
 /// Pieces of output that wait for a slow follower, who reads later ones from the database.
 const PIECES_LIMIT: usize = 4;
-
-/// A piece of output, or the task when an attempt begins and at the end.
-#[derive(Clone, Debug)]
-pub(crate) enum Event {
-    Output(Chunk),
-    Task(Box<Task>),
-}
 
 /// The attempt, the number of a piece of its output, and the piece.
 type Piece = (u32, u64, Chunk);
@@ -44,17 +37,6 @@ struct Feed {
 pub(super) struct Followers(Mutex<BTreeMap<i64, Feed>>);
 
 impl Followers {
-    fn subscribe(&self, task: i64) -> Subscription {
-        let mut feeds = self.0.lock().expect("no holder panics");
-        feeds.retain(|_, feed| feed.changes.receiver_count() > 0);
-        let new = || Feed {
-            changes: watch::Sender::default(),
-            output: broadcast::Sender::new(PIECES_LIMIT),
-        };
-        let feed = feeds.entry(task).or_insert_with(new);
-        (feed.changes.subscribe(), feed.output.subscribe())
-    }
-
     pub(super) fn notify(&self, task: i64) {
         if let Some(feed) = self.0.lock().expect("no holder panics").get(&task) {
             feed.changes.send_replace(());
@@ -74,7 +56,14 @@ impl Master {
 
     /// Listens for news of a task. Call this before the task is read, so that none is missed.
     pub(crate) fn subscribe(&self, task: i64) -> Subscription {
-        self.0.followers.subscribe(task)
+        let mut feeds = self.0.followers.0.lock().expect("no holder panics");
+        feeds.retain(|_, feed| feed.changes.receiver_count() > 0);
+        let new = || Feed {
+            changes: watch::Sender::default(),
+            output: broadcast::Sender::new(PIECES_LIMIT),
+        };
+        let feed = feeds.entry(task).or_insert_with(new);
+        (feed.changes.subscribe(), feed.output.subscribe())
     }
 
     /// Sends the output of a task until it ends, or with `stop` what is there. `attempt` is 0 for

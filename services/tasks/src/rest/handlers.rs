@@ -5,7 +5,6 @@
 use std::convert::Infallible;
 
 use axum::body::{Body, Bytes};
-use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::sse::{Event as SentEvent, KeepAlive, Sse};
@@ -17,10 +16,9 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::problem::Problem;
 use super::{Api, axum_json};
-use crate::master::Event;
 use crate::queue::{Action, Error};
 use crate::schedule::Schedule;
-use crate::task::{Details, Filter, Labels, Spec, State as TaskState, Task, Worker};
+use crate::task::{Details, Event, Filter, Labels, Spec, State as TaskState, Task, Worker};
 
 type Answer = Result<Response, Problem>;
 
@@ -83,11 +81,6 @@ fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<T, Pro
         .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, format!("the body: {error}")))
 }
 
-fn query<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, Problem> {
-    let query = query.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.body_text()));
-    query.map(|Query(query)| query)
-}
-
 fn id(text: &str) -> Result<i64, Problem> {
     text.parse().map_err(|_| Error::Missing(format!("{text}: no id of a task")).into())
 }
@@ -111,11 +104,7 @@ pub(super) async fn submit(State(api): State<Api>, headers: HeaderMap, body: Byt
 /// List tasks, the newest first
 #[utoipa::path(get, path = "/tasks", params(Page),
     responses((status = 200, body = Vec<Task>), (status = "4XX", body = Problem)))]
-pub(super) async fn list(
-    State(api): State<Api>,
-    page: Result<Query<Page>, QueryRejection>,
-) -> Answer {
-    let page = query(page)?;
+pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> Answer {
     let pairs = page.labels.split(',').filter(|pair| !pair.is_empty());
     let labels = pairs.map(|pair| {
         let reason = || Error::Invalid("labels".into(), format!("`{pair}`: give NAME=VALUE"));
@@ -146,10 +135,10 @@ pub(super) async fn show(State(api): State<Api>, Path(task): Path<String>) -> An
 pub(super) async fn output(
     State(api): State<Api>,
     Path(task): Path<String>,
-    follow: Result<Query<Follow>, QueryRejection>,
+    Query(follow): Query<Follow>,
     headers: HeaderMap,
 ) -> Answer {
-    let (id, Follow { attempt }) = (id(&task)?, query(follow)?);
+    let (id, attempt) = (id(&task)?, follow.attempt);
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_live = accepted.is_some_and(|accept| accept.contains("text/event-stream"));
     let events = api.master.events(id, attempt, !is_live, api.shutdown.clone()).await?;

@@ -97,12 +97,10 @@ impl NodeService for Service {
                 let _ = commands.send(Err(error.into())).await;
             }
             // If this fails, the lease ends by itself.
-            let lose = |session| {
-                service.master.change(session, |txn, session: &String| {
-                    Box::pin(txn.lose(session, "the worker has disconnected"))
-                })
-            };
-            let _ = lose(session).await;
+            let lose = service.master.change(session, |txn, session: &String| {
+                Box::pin(txn.lose(session, "the worker has disconnected"))
+            });
+            let _ = lose.await;
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }

@@ -12,9 +12,8 @@ use tokio::time::{Instant, sleep_until};
 const GATHERING: Duration = Duration::from_millis(20);
 
 /// What a worker wants of a running command.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wish {
-    #[default]
     Run,
     /// Stop it because the task is cancelled: SIGTERM, and after a while SIGKILL.
     Cancel,

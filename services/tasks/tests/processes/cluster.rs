@@ -65,9 +65,8 @@ impl Cluster {
     pub(crate) fn start_master(&mut self, index: usize) {
         let mut variables = self.settings(&["TASKS_DATABASE", "TASKS_LEASE_MS"]);
         let database = self.folder.path().join("tasks.db").display().to_string();
-        if !variables.iter().any(|(name, _)| *name == "TASKS_DATABASE") {
-            variables.push(("TASKS_DATABASE", database));
-        }
+        // First, so that a setting of the test replaces it.
+        variables.insert(0, ("TASKS_DATABASE", database));
         variables.push(("TASKS_ADDRESS", self.addresses[index].clone()));
         variables.push(("TASKS_REST_ADDRESS", self.rest_addresses[index].clone()));
         variables.push(("MASTER", env!("CARGO_BIN_EXE_task-master").into()));

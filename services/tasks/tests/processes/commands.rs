@@ -1,8 +1,7 @@
 //! `ensemble tasks`, and commands that behave badly.
 
 use command::Output;
-use tasks::client::Followed;
-use tasks::task::{Spec, State};
+use tasks::task::{Event, Spec, State};
 use tokio_stream::StreamExt as _;
 
 use crate::cluster::{Cluster, DEADLINE, shell_command};
@@ -39,7 +38,7 @@ async fn strange_output_arrives_as_it_was_written() {
         let (mut output, mut error) = (Vec::new(), Vec::new());
         let mut events = client.follow(id, 0, false);
         while let Some(event) = events.next().await.unwrap() {
-            if let Followed::Output(chunk) = event {
+            if let Event::Output(chunk) = event {
                 if chunk.is_error { &mut error } else { &mut output }.extend(chunk.data);
             }
         }

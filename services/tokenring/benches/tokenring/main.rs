@@ -67,14 +67,11 @@ const DEADLINE: Duration = Duration::from_secs(10);
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let pace = if cli.options.quick { QUICK } else { THOROUGH };
-    bench::run(async {
-        let measure = async |part| match part {
-            Part::Locks => locks(&cli, pace).await,
-            Part::Deaths => deaths(&cli, pace).await,
-            Part::Idle => idle(&cli, pace).await,
-        };
-        cli.options.measure(measure).await
-    })
+    bench::run(cli.options.measure(async |part| match part {
+        Part::Locks => locks(&cli, pace).await,
+        Part::Deaths => deaths(&cli, pace).await,
+        Part::Idle => idle(&cli, pace).await,
+    }))
 }
 
 /// Clients take turns with one lock as fast as they can. Each is connected to a node of its own.
