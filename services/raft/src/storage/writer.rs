@@ -218,7 +218,7 @@ impl Writer {
     }
 
     /// Starts the next segment with the current state and these records.
-    fn start_next_segment(&mut self, batch: Vec<pb::Record>) -> anyhow::Result<()> {
+    fn start_next_segment(&mut self, mut batch: Vec<pb::Record>) -> anyhow::Result<()> {
         let sequence = self.current.sequence + 1;
         let name = segment::name(sequence);
         let ready = self.next_segment.take().and_then(|next| next.join().ok()).and_then(Result::ok);
@@ -240,6 +240,8 @@ impl Writer {
             self.last_index = self.log.last().0;
         }
         let named = (self.snapshot.0 > Index(0)).then(|| snapshot_name(self.snapshot));
+        // The segment begins with the latest ballot, which no earlier one may follow.
+        batch.retain(|record| !matches!(record.record, Some(pb::record::Record::Ballot(_))));
         let voted = self.ballot.map(|(term, vote)| ballot(term, vote));
         let records = voted.into_iter().chain(named).chain(batch).collect();
         self.append(encode_frame(&encode_last(self.durable), &pb::Records { records }))

@@ -63,6 +63,19 @@ async fn long_log_spans_segments_until_a_snapshot_replaces_them() {
     storage.close().await.unwrap();
 }
 
+#[tokio::test]
+async fn batch_with_two_terms_may_start_a_segment() {
+    let directory = tempfile::tempdir().unwrap();
+    let (storage, _) = open(directory.path());
+    let [first, second] = [1, 2].map(|term| Record::Ballot(Term(term), Some(NodeId(term))));
+    let large = Record::Append(vec![put(1, 2, &vec![7; 1 << 20])]);
+    storage.persist(vec![first, second, large]).await.unwrap();
+    storage.close().await.unwrap();
+    let (storage, recovered) = open(directory.path());
+    assert_eq!((recovered.ballot, recovered.last()), (Some((Term(2), Some(NodeId(2)))), Index(1)));
+    storage.close().await.unwrap();
+}
+
 #[cfg(unix)]
 #[tokio::test]
 async fn files_are_readable_only_by_their_owner() {
