@@ -164,6 +164,7 @@ impl Queue {
         {
             self.fail(id, "error: no worker has answered in time; is one running?", out);
         }
+        self.waiting.retain(|_, requests| !requests.is_empty());
     }
 
     fn fail(&mut self, id: RequestId, reason: &'static str, out: &mut Vec<Effect>) {
@@ -268,6 +269,7 @@ mod tests {
         queue.tick(DEADLINE - Duration::from_millis(1), &mut out);
         assert!(out.is_empty());
         queue.tick(DEADLINE, &mut out);
+        assert!(queue.waiting.is_empty(), "clients can invent any number of kinds");
         queue.join(1, "gcd".into(), &mut out);
         let error = "error: no worker has answered in time; is one running?";
         assert_eq!(out, [Effect::Answer(client(9), error.into())]);
