@@ -144,7 +144,9 @@ impl Cipher {
         }
         let (word, bit) = slot(counter);
         let is_new = self.newest - counter < REPLAY_WINDOW && self.seen[word] & bit == 0;
-        self.seen[word] |= bit;
+        if is_new {
+            self.seen[word] |= bit;
+        }
         is_new
     }
 }
@@ -185,11 +187,13 @@ mod tests {
             assert_eq!(server.open(&mut changed), None, "byte {at}");
         }
         let late = seal(Some(&mut client), b"late".to_vec());
-        let old = (0..REPLAY_WINDOW + 1).map(|_| seal(Some(&mut client), b"x".to_vec()));
-        let later = old.last().expect("many");
+        let mut old = (0..REPLAY_WINDOW + 1).map(|_| seal(Some(&mut client), b"x".to_vec()));
+        let mut overtaken = old.nth(REPLAY_WINDOW as usize - 1).expect("many");
+        let later = old.next().expect("many");
         assert_eq!(server.open(&mut sealed.clone()).as_deref(), Some(&b"content"[..]));
         assert_eq!(server.open(&mut sealed.clone()), None, "repeated");
         assert!(server.open(&mut later.clone()).is_some());
         assert_eq!(server.open(&mut late.clone()), None, "too old");
+        assert!(server.open(&mut overtaken).is_some(), "the old one has taken its place");
     }
 }
