@@ -7,10 +7,26 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+
 #[cfg(unix)]
 pub use self::unix::*;
 #[cfg(windows)]
 pub use self::windows::*;
+
+/// Replaces the content of a file, so that a crash leaves the old or the new one. Blocks until the
+/// new one is on disk.
+pub fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    replace_file(&new, path)?;
+    // The new name is durable when its folder is.
+    open_folder(path.parent().unwrap_or(path))?.sync_all()
+}
 
 /// A signal to another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

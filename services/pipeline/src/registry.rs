@@ -4,15 +4,14 @@
 //! forgets nothing, and never gives an epoch twice. Its limit is that file: without it epochs begin
 //! again at 1, and masters of before must be restarted too.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use anyhow::Context as _;
-use chassis::platform::{open_folder, replace_file};
+use chassis::platform::write_durably;
 use chassis::{Events, Shutdown};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -104,7 +103,7 @@ impl Registry {
         let text = serde_json::to_string(&next)?;
         let changed = text != known.1;
         if changed {
-            replace(&self.file, &text)
+            write_durably(&self.file, &text)
                 .with_context(|| format!("cannot write {}", self.file.display()))?;
         }
         *known = (next, text);
@@ -163,16 +162,6 @@ impl Registry {
             members: members.all().map(|member| (member.id.clone(), member.state)).collect(),
         })
     }
-}
-
-/// Replaces a file. Its new content is on disk when this returns.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    replace_file(&new, path)?;
-    open_folder(path.parent().unwrap_or(path))?.sync_all()
 }
 
 #[cfg(test)]

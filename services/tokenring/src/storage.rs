@@ -1,11 +1,10 @@
 //! The durable state of a node: the last round that it took part in.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
-use chassis::platform::{open_folder, replace_file};
+use chassis::platform::write_durably;
 
 /// The file of one node.
 #[derive(Clone, Debug)]
@@ -34,16 +33,8 @@ impl Storage {
 
     /// Replaces the round, so that it survives a crash at any moment. Blocks.
     pub(crate) fn write(&self, round: u64) -> anyhow::Result<()> {
-        let new = self.path.with_extension("new");
-        let write = || {
-            let mut file = File::create(&new)?;
-            writeln!(file, "{round}")?;
-            file.sync_all()?;
-            replace_file(&new, &self.path)?;
-            // The new name is durable when its folder is.
-            open_folder(self.path.parent().unwrap_or(Path::new(".")))?.sync_all()
-        };
-        write().with_context(|| format!("{}: cannot write the round", self.path.display()))
+        write_durably(&self.path, &format!("{round}\n"))
+            .with_context(|| format!("{}: cannot write the round", self.path.display()))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Servers for the tests of clients. They can be killed and restarted, and inject faults into
-//! single
-//! calls.
+//! single calls.
 
 use std::net::{Shutdown, SocketAddr};
 use std::sync::{Arc, Mutex};
