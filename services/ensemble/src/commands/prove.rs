@@ -199,6 +199,7 @@ async fn prove(
 fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
     let seconds = options.length.as_secs();
     let mut line = format!("ensemble prove {} --for {seconds}s --seed {seed}", workload.system);
+    line = format!("{line} --clients {} --rate {}", options.clients, options.rate);
     if options.without_faults {
         line += " --without-faults";
     }

@@ -7,16 +7,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use chassis::Environment;
 use chassis::Tls;
 use chassis::channel::Connector;
 use chassis::platform::{Signal, StopSignal, StopSignals, send_signal};
 use clap::Args;
 use command::{
-    Answer, Cache, Execution, Frontend, Node, Output, Place, Program, has_role, is_of_system, strip,
+    Answer, Cache, Execution, Frontend, Node, Output, Place, Program, has_role, is_of_system,
 };
 use tokio_stream::StreamExt as _;
 
 use super::Context;
+use crate::paint::Palette;
 use crate::state::State;
 use crate::topology::Selection;
 
@@ -54,7 +56,8 @@ impl Options {
     pub(super) fn output(&self, is_shell: bool) -> Printer {
         let is_terminal = io::stdout().is_terminal();
         let value = self.value || !(is_terminal || is_shell);
-        Printer { json: self.json, value, is_terminal }
+        let palette = Palette::of_stdout(&Environment::of_process());
+        Printer { json: self.json, value, palette }
     }
 }
 
@@ -234,7 +237,7 @@ impl Frontend for Terminal {
 pub(super) struct Printer {
     json: bool,
     value: bool,
-    is_terminal: bool,
+    palette: Palette,
 }
 
 impl Printer {
@@ -322,8 +325,7 @@ impl Printer {
                     writeln!(out)?;
                 }
             }
-            _ if self.is_terminal => writeln!(out, "{}", answer.text)?,
-            _ => writeln!(out, "{}", strip(&answer.text))?,
+            _ => writeln!(out, "{}", self.palette.apply(answer.text.clone()))?,
         }
         out.flush()
     }
