@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Signal, getrlimit, setrlimit};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -107,6 +107,9 @@ impl Console {
     /// Opens the event stream. The first event is a snapshot.
     fn events(&self) -> impl Iterator<Item = Value> {
         let lines = BufReader::new(self.send("GET", "/events", "", "")).lines();
+        // Comments keep the connection alive, so no read times out.
+        let opened = Instant::now();
+        let lines = lines.inspect(move |_| assert!(opened.elapsed() < TIMEOUT, "no such event"));
         let parse = |data: &str| serde_json::from_str::<Value>(data).expect("JSON");
         lines.filter_map(move |line| line.expect("no timeout").strip_prefix("data: ").map(parse))
     }

@@ -46,9 +46,8 @@ impl Authority {
 }
 
 async fn asks(connector: &Connector, address: &str) -> bool {
-    let second = Duration::from_secs(1);
-    match Client::connect(connector, address, second).await {
-        Ok(client) => process(&client, b"x", second).await.is_ok(),
+    match Client::connect(connector, address, PATIENCE).await {
+        Ok(client) => process(&client, b"x", PATIENCE).await.is_ok(),
         Err(_) => false,
     }
 }
