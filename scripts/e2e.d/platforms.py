@@ -205,14 +205,16 @@ def overlay_on_two_systems() -> None:
         linux.stop()
 
 
-@check("Windows: every system starts, and keeps its word under faults")
+@check("Windows: every system starts and keeps its word, all but transfer under faults")
 @with_wine
 def systems_on_windows() -> None:
     windows = windows_host()
     for system in topology.SYSTEMS:
         with windows.running(system):
             windows.run("health")
-        windows.run("prove", system, "--for", "5s")
+        # Wine 8 may never free the UDP port of a process that is killed while it sends or receives.
+        faults = ["--without-faults"] if system == "transfer" else []
+        windows.run("prove", system, "--for", "5s", *faults)
 
 
 def processes_with(argument: str) -> set[str]:
