@@ -2,6 +2,7 @@
 //! no other module needs to know where it runs.
 
 pub mod guardian;
+mod port_owner;
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]
@@ -11,6 +12,7 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+pub use self::port_owner::PortOwner;
 #[cfg(unix)]
 pub use self::unix::*;
 #[cfg(windows)]
