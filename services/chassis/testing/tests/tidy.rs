@@ -17,6 +17,8 @@ const VAGUE_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared",
 /// The only dependencies of a protocol, so that it cannot use a clock, a socket or a task.
 const PROTOCOL_DEPENDENCIES: [&str; 7] =
     ["bytes", "foca", "goldenscript", "protocol", "rand", "serde", "simulator"];
+/// Signs of code for one operating system.
+const PLATFORM_CODE: [&str; 5] = ["(unix)", "(windows)", "target_os", "std::os::", "\"/proc/"];
 
 /// The packages of this workspace, as `cargo metadata` describes them.
 static PACKAGES: LazyLock<Vec<Value>> = LazyLock::new(|| {
@@ -71,6 +73,8 @@ fn function_lines(lines: &[&str]) -> usize {
 fn complaints(path: &str, text: &str) -> Vec<String> {
     let is_main_of_role = system_of(path).is_some() && path.contains("/src/bin/");
     let lines = text.lines().collect::<Vec<_>>();
+    let is_product = path.contains("/src/") && !path.starts_with("services/chassis/testing/");
+    let mut must_be_portable = is_product && !path.starts_with("services/chassis/src/platform");
     let mut complaints = Vec::new();
     let mut complain =
         |at: usize, what: &str| complaints.push(format!("{path}:{}: {what}", at + 1));
@@ -94,6 +98,10 @@ fn complaints(path: &str, text: &str) -> Vec<String> {
         }
         if is_main_of_role && (line.contains("if ") || line.contains("match ")) {
             complain(at, "the main of a role has no condition: move it to the library");
+        }
+        must_be_portable &= *line != "mod tests {";
+        if must_be_portable && PLATFORM_CODE.iter().any(|sign| line.contains(sign)) {
+            complain(at, "code for one operating system belongs in chassis::platform");
         }
         if line.contains("tonic::") && !may_use_tonic(path) {
             complain(at, "only service.rs and client.rs of a system use tonic");
@@ -200,6 +208,10 @@ fn protocols_do_no_input_and_output() {
             let names = dependencies(package).map(|dependency| text(&dependency["name"]));
             let forbidden = names.filter(|name| !PROTOCOL_DEPENDENCIES.contains(name));
             complaints.extend(forbidden.map(|it| format!("{name}: must not depend on {it}")));
+            // The standard library has clocks and sockets too, which these lints forbid.
+            if !Path::new(text(&package["manifest_path"])).with_file_name(".clippy.toml").exists() {
+                complaints.push(format!("{name}: link the .clippy.toml of chassis/protocol"));
+            }
         }
     }
     assert_none(&complaints);
@@ -253,6 +265,7 @@ fn each_rule_finds_its_violation() {
         (&main, "fn main() {\n    if true {}\n}\n".to_owned(), ":2: the main of a role"),
         (&library, "fn main() {\n    if true {}\n}\n".to_owned(), ""),
         (&library, "use tonic::Status;\n".to_owned(), ":1: only service.rs and client.rs"),
+        (&library, "#[cfg(windows)]\n".to_owned(), ":1: code for one operating system"),
         (&service, "use tonic::Status;\n".to_owned(), ""),
     ] {
         let found = complaints(path, &text).join("\n");
