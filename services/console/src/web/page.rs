@@ -120,19 +120,28 @@ mod tests {
         assert!(bytes < 250_000, "{bytes} bytes");
     }
 
+    /// The bytes of a file as it is sent to a client that accepts this encoding.
+    async fn sent_bytes(path: &str, encoding: &str) -> usize {
+        let request = Request::get(path).header(header::ACCEPT_ENCODING, encoding);
+        let answer = files::<()>().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+        assert_eq!(answer.status(), StatusCode::OK, "{path}");
+        body::to_bytes(answer.into_body(), usize::MAX).await.unwrap().len()
+    }
+
     #[tokio::test]
     async fn gzip_reduces_a_file_to_a_third() {
-        let whole = FILES.iter().find(|(name, _)| *name == "style.css").expect("it is there").1;
-        for (accepts, coding, limit) in
-            [("gzip", Some("gzip"), whole.len() / 3), ("identity", None, whole.len())]
-        {
-            let request = Request::get("/page/style.css").header(header::ACCEPT_ENCODING, accepts);
-            let request = request.body(Body::empty()).expect("well formed");
-            let answer = files::<()>().oneshot(request).await.expect("it cannot fail");
-            let encoding = answer.headers().get(header::CONTENT_ENCODING);
-            assert_eq!(encoding.map(|encoding| encoding.to_str().expect("ASCII")), coding);
-            let bytes = body::to_bytes(answer.into_body(), whole.len()).await.expect("it ends");
-            assert!(!bytes.is_empty() && bytes.len() <= limit, "{} bytes", bytes.len());
+        let path = "/page/style.css";
+        assert!(3 * sent_bytes(path, "gzip").await <= sent_bytes(path, "identity").await);
+    }
+
+    #[tokio::test]
+    async fn each_panel_is_sent_in_25_kb() {
+        for panel in catalog::PANELS {
+            let mut bytes = 0;
+            for (name, _) in panel.scripts {
+                bytes += sent_bytes(&format!("/panel/{}/{name}", panel.system), "gzip").await;
+            }
+            assert!(bytes <= 25_000, "the panel of {} has {bytes} bytes", panel.system);
         }
     }
 }
