@@ -7,6 +7,8 @@ mod chaos;
 mod cluster;
 mod commands;
 mod documents;
+// Only Linux can change the limits of another process.
+#[cfg(target_os = "linux")]
 mod failures;
 mod postgres;
 mod rest;
