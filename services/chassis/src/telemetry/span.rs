@@ -229,7 +229,7 @@ impl<K: Copy + Ord> Table<K> {
                 return;
             }
             if let Some(span) = self.take(key) {
-                span.fail("nothing was heard of it any more".to_owned());
+                span.fail("no response arrived".to_owned());
             }
         }
     }

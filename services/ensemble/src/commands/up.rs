@@ -21,8 +21,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
 ///
 /// Every service of the profiles runs as a child process on 127.0.0.1, with the ports of
 /// compose.yaml. Services that exit are restarted by their restart policies. When this command
-/// ends,
-/// all of its services end too.
+/// ends, all of its services end too.
 ///
 /// If a topology is already running, the services are added to it, and Ctrl-C stops only them.
 #[derive(Debug, Default, clap::Args)]
