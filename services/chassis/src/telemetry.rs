@@ -243,7 +243,7 @@ pub(crate) fn log(
     };
     let mut layers = vec![logs.clone().and_then(lines).with_filter(filter).boxed()];
     layers.extend(tracer.map(|tracer| {
-        let spans = tracing_opentelemetry::layer().with_tracer(tracer);
+        let spans = tracing_opentelemetry::layer().with_tracer(tracer).with_target(false);
         let spans = spans.with_location(false).with_threads(false).with_tracked_inactivity(false);
         // Dependencies have many spans of their own, at lower levels.
         let is_ours =
