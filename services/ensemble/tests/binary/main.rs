@@ -2,9 +2,9 @@
 
 mod commands;
 mod console;
+mod guarantees;
 mod overlay;
 mod processes;
-mod prove;
 mod raft;
 mod services;
 mod site;

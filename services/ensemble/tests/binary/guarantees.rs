@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use rustix::process::Signal;
@@ -12,14 +13,14 @@ use crate::site::{Site, send};
 
 #[test]
 fn every_system_keeps_its_word() {
-    // Several at once, because they mostly wait.
-    for workloads in catalog::WORKLOADS.chunks(3) {
-        thread::scope(|scope| {
-            for workload in workloads {
-                scope.spawn(|| keeps_its_word(workload.system));
-            }
-        });
-    }
+    let next = AtomicUsize::new(0);
+    let prove_the_rest = || {
+        while let Some(workload) = catalog::WORKLOADS.get(next.fetch_add(1, Ordering::Relaxed)) {
+            keeps_its_word(workload.system);
+        }
+    };
+    // Three at once, because they mostly wait.
+    thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(prove_the_rest)));
 }
 
 fn keeps_its_word(system: &str) {
