@@ -120,12 +120,7 @@ export const lead = (...words) => element("p.lead", words);
 
 /** The placeholder for a system without running nodes. */
 export const noNodes = (system, command) =>
-  element(
-    "p.empty",
-    `No node of ${system} is running. Start it with `,
-    element("code", command),
-    ".",
-  );
+  element("p.empty", `No node of ${system} is running. Start it with:`, element("code", command));
 
 /** A labelled form field. */
 export function field(label, input) {

@@ -14,10 +14,13 @@ pub(crate) fn welcome(state: &State, took: Duration, folder: &Folder) -> String 
         let pid = pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         table.row([service.into(), role.into(), address.into(), pid.into()]);
     }
-    let count = state.services.len();
+    let services = match state.services.len() {
+        1 => "1 service is".to_owned(),
+        count => format!("{count} services are"),
+    };
     let profiles = state.profiles.join(", ");
     let what = if profiles.is_empty() { profiles } else { format!("{profiles}: ") };
-    let headline = format!("{what}{count} services are healthy after {}", short(took));
+    let headline = format!("{what}{services} healthy after {}", short(took));
     let headline = paint(Colour::Green, headline);
     let page = page(state)
         .map_or_else(String::new, |page| format!("Console: {}\n", paint(Colour::Green, page)));

@@ -35,7 +35,7 @@ pub const TEXT_LIMIT: usize = 1 << 20;
 pub static PANEL: Panel = Panel {
     system: "text",
     title: "Text",
-    about: "Reverses and splits texts, and answers a stream of numbers with which are prime.",
+    about: "Reverses and splits texts, and tells which numbers are prime.",
     scripts: &[],
     checks: checks::all,
 };

@@ -65,12 +65,12 @@ fn stopped_service_stays_down_until_start() {
 #[test]
 fn up_adds_services_to_a_running_topology() {
     let mut site = two_profiles();
-    assert!(site.succeed(&["up", "--detach"]).contains("one: 1 services are healthy after"));
+    assert!(site.succeed(&["up", "--detach"]).contains("one: 1 service is healthy after"));
     let before = site.pids();
     assert!(site.succeed(&["up"]).contains("one is already running"));
     // In the foreground, Ctrl-C stops only the added services.
     let second = site.start(&["two"]);
-    let output = site.wait_for_output("two: 1 services are healthy after");
+    let output = site.wait_for_output("two: 1 service is healthy after");
     assert!(output.contains("pink | "), "its log is missing: {output}");
     assert_eq!(site.ps()["profiles"], serde_json::json!(["one", "two"]));
     send(second, Signal::INT);
