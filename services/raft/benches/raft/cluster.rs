@@ -24,7 +24,7 @@ const AGREEMENT_DEADLINE: Duration = Duration::from_secs(30);
 const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The types of Linux's file systems in memory: tmpfs and ramfs.
-const IN_MEMORY: [i64; 2] = [0x0102_1994, 0x8584_58f6];
+const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// Whose nodes they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(super) struct Setup {
 impl Setup {
     pub(super) fn new(cli: &Cli) -> anyhow::Result<Self> {
         let shown = cli.data.display();
-        let kind = statfs(&cli.data).with_context(|| format!("checking {shown}"))?.f_type;
+        let kind = statfs(&cli.data).with_context(|| format!("checking {shown}"))?.f_type as u32;
         ensure!(
             !IN_MEMORY.contains(&kind),
             "{shown} is in memory; set --data to a folder on a disk"
