@@ -120,18 +120,25 @@ mod tests {
         assert!(bytes < 250_000, "{bytes} bytes");
     }
 
-    /// The bytes of a file as it is sent to a client that accepts this encoding.
-    async fn sent_bytes(path: &str, encoding: &str) -> usize {
-        let request = Request::get(path).header(header::ACCEPT_ENCODING, encoding);
+    /// Requests a file. Returns the encoding of the response, and its length in bytes.
+    async fn fetch(path: &str, accepts: &str) -> (Option<HeaderValue>, usize) {
+        let request = Request::get(path).header(header::ACCEPT_ENCODING, accepts);
         let answer = files::<()>().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
         assert_eq!(answer.status(), StatusCode::OK, "{path}");
-        body::to_bytes(answer.into_body(), usize::MAX).await.unwrap().len()
+        let encoding = answer.headers().get(header::CONTENT_ENCODING).cloned();
+        (encoding, body::to_bytes(answer.into_body(), usize::MAX).await.unwrap().len())
     }
 
     #[tokio::test]
     async fn gzip_reduces_a_file_to_a_third() {
-        let path = "/page/style.css";
-        assert!(3 * sent_bytes(path, "gzip").await <= sent_bytes(path, "identity").await);
+        let whole = FILES.iter().find(|(name, _)| *name == "style.css").expect("it is there").1;
+        for (accepts, coding, limit) in
+            [("gzip", Some("gzip"), whole.len() / 3), ("identity", None, whole.len())]
+        {
+            let (encoding, bytes) = fetch("/page/style.css", accepts).await;
+            assert_eq!(encoding, coding.map(HeaderValue::from_static));
+            assert!((1..=limit).contains(&bytes), "{bytes} bytes");
+        }
     }
 
     #[tokio::test]
@@ -139,7 +146,7 @@ mod tests {
         for panel in catalog::PANELS {
             let mut bytes = 0;
             for (name, _) in panel.scripts {
-                bytes += sent_bytes(&format!("/panel/{}/{name}", panel.system), "gzip").await;
+                bytes += fetch(&format!("/panel/{}/{name}", panel.system), "gzip").await.1;
             }
             assert!(bytes <= 25_000, "the panel of {} has {bytes} bytes", panel.system);
         }
