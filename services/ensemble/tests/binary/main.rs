@@ -2,6 +2,7 @@
 
 mod commands;
 mod console;
+// Tests start in the order of their names, and these take longest.
 mod guarantees;
 mod overlay;
 mod processes;

@@ -7,7 +7,7 @@ mod chaos;
 mod cluster;
 mod commands;
 mod documents;
-// Only Linux can change the limits of another process.
+// These tests need prlimit, /proc and the program setsid.
 #[cfg(target_os = "linux")]
 mod failures;
 mod postgres;
