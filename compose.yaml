@@ -41,7 +41,7 @@ x-telemetry: &telemetry
   # In milliseconds.
   OTEL_METRIC_EXPORT_INTERVAL: ${OTEL_METRIC_EXPORT_INTERVAL:-5000}
   CHASSIS_LOG: ${CHASSIS_LOG:-info}
-  CHASSIS_FAULTS: ${CHASSIS_FAULTS:-off}
+  CHASSIS_FAULTS: ${CHASSIS_FAULTS:-}
 
 # ── overlay: processes A to F on two hosts ──────────────────────────────────────────────────────
 
@@ -58,6 +58,8 @@ x-overlay-host: &overlay-host
 
 x-overlay-environment: &overlay-environment
   <<: *telemetry
+  # Published ports and the console arrive by the default network.
+  CHASSIS_ALL_INTERFACES: "on"
   OVERLAY_CONFIG: /two_hosts_config.json
   # The addresses of the processes, which replace those in the file.
   OVERLAY_ADDRESSES: >-
@@ -98,7 +100,6 @@ x-raft-node: &raft-node
   <<: *role
   profiles: [raft]
   image: ensemble/raft-node
-  networks: [raft]
   # With a service name, the check tests whether the node is ready, which needs a known leader.
   # `/role health` without a name tests whether the process is alive.
   healthcheck: { <<: *health, test: [CMD, /role, health, ensemble.raft.v1.StoreService] }
@@ -108,7 +109,6 @@ x-raft-node: &raft-node
 x-chord-role: &chord-role
   <<: *role
   profiles: [chord]
-  networks: [chord]
   # A stopping node hands over its keys for up to seven seconds. Then it removes itself from the
   # registry, finishes open requests and exports its telemetry. Without answers, this takes 14 more
   # seconds.
@@ -117,6 +117,8 @@ x-chord-role: &chord-role
 x-chord-environment: &chord-environment
   <<: *telemetry
   CHORD_REGISTRY: chord-registry:${CHORD_REGISTRY_PORT:-50080}
+  # Stays empty, because nodes get it from the registry.
+  CHORD_BITS: ""
 
 # Each node starts when the previous one is a member, so that the registry assigns the document's
 # ids in order. The interval is short for a fast start, because Docker before 25 does not support
@@ -150,7 +152,6 @@ x-gossip-node: &gossip-node
   <<: *role
   profiles: [gossip]
   image: ensemble/gossip-node
-  networks: [gossip]
 
 # ── multicast: five nodes of an ordered chat ────────────────────────────────────────────────────
 
@@ -167,7 +168,6 @@ x-multicast-node: &multicast-node
   <<: *role
   profiles: [multicast]
   image: ensemble/multicast-node
-  networks: [multicast]
   # Ready while it is a member of the group.
   healthcheck: { <<: *health, test: [CMD, /role, health, ensemble.multicast.v1.MulticastService] }
 
@@ -182,14 +182,12 @@ x-pipeline-environment: &pipeline-environment
 x-pipeline-role: &pipeline-role
   <<: *role
   profiles: [pipeline]
-  networks: [pipeline]
 
 # ── broker: a broker and its workers ────────────────────────────────────────────────────────────
 
 x-broker-role: &broker-role
   <<: *role
   profiles: [broker]
-  networks: [broker]
 
 x-broker-worker-environment: &broker-worker-environment
   <<: *telemetry
@@ -201,7 +199,6 @@ x-broker-worker-environment: &broker-worker-environment
 x-tasks-role: &tasks-role
   <<: *role
   profiles: [tasks]
-  networks: [tasks]
 
 x-tasks-environment: &tasks-environment
   <<: *telemetry
@@ -241,19 +238,17 @@ x-tokenring-node: &tokenring-node
   <<: *role
   profiles: [tokenring]
   image: ensemble/tokenring-node
-  networks: [tokenring]
 
 services:
   # ── console: a web page for all systems ───────────────────────────────────────────────────────
 
   console:
     <<: *role
-    profiles: &systems
+    profiles:
       [overlay, raft, chord, gossip, multicast, text, primes, pipeline, broker, tasks, tokenring,
        transfer]
     image: ensemble/console
     build: { <<: *build, args: { <<: *build-args, ROLE: console } }
-    networks: *systems
     ports:
       - "127.0.0.1:${CONSOLE_PORT:-8080}:${CONSOLE_PORT:-8080}"
       - "127.0.0.1:${CONSOLE_TRACES_PORT:-4317}:${CONSOLE_TRACES_PORT:-4317}"
@@ -273,12 +268,12 @@ services:
       CONSOLE_FORWARD: ${CONSOLE_FORWARD:-${OTEL_EXPORTER_OTLP_ENDPOINT:-}}
       # Stopped nodes are retried in the background and hidden until they answer.
       CONSOLE_NODES: >-
-        overlay-a=${HOST_1:-192.168.1.1}:${OVERLAY_A_PORT:-50051},
-        overlay-b=${HOST_1:-192.168.1.1}:${OVERLAY_B_PORT:-50052},
-        overlay-c=${HOST_2:-192.168.1.2}:${OVERLAY_C_PORT:-50053},
-        overlay-d=${HOST_1:-192.168.1.1}:${OVERLAY_D_PORT:-50054},
-        overlay-e=${HOST_2:-192.168.1.2}:${OVERLAY_E_PORT:-50055},
-        overlay-f=${HOST_2:-192.168.1.2}:${OVERLAY_F_PORT:-50056},
+        overlay-a=host-1:${OVERLAY_A_PORT:-50051},
+        overlay-b=host-1:${OVERLAY_B_PORT:-50052},
+        overlay-c=host-2:${OVERLAY_C_PORT:-50053},
+        overlay-d=host-1:${OVERLAY_D_PORT:-50054},
+        overlay-e=host-2:${OVERLAY_E_PORT:-50055},
+        overlay-f=host-2:${OVERLAY_F_PORT:-50056},
         raft-1=raft-1:${RAFT_1_PORT:-50071},
         raft-2=raft-2:${RAFT_2_PORT:-50072},
         raft-3=raft-3:${RAFT_3_PORT:-50073},
@@ -331,7 +326,7 @@ services:
   host-1:
     <<: *overlay-host
     build: { <<: *build, args: { <<: *build-args, ROLE: host } }
-    networks: { overlay: { ipv4_address: "${HOST_1:-192.168.1.1}" } }
+    networks: { default: {}, overlay: { ipv4_address: "${HOST_1:-192.168.1.1}" } }
     ports:
       - "127.0.0.1:${OVERLAY_A_PORT:-50051}:${OVERLAY_A_PORT:-50051}"
       - "127.0.0.1:${OVERLAY_B_PORT:-50052}:${OVERLAY_B_PORT:-50052}"
@@ -339,7 +334,7 @@ services:
 
   host-2:
     <<: *overlay-host
-    networks: { overlay: { ipv4_address: "${HOST_2:-192.168.1.2}" } }
+    networks: { default: {}, overlay: { ipv4_address: "${HOST_2:-192.168.1.2}" } }
     ports:
       - "127.0.0.1:${OVERLAY_C_PORT:-50053}:${OVERLAY_C_PORT:-50053}"
       - "127.0.0.1:${OVERLAY_E_PORT:-50055}:${OVERLAY_E_PORT:-50055}"
@@ -438,7 +433,7 @@ services:
       <<: *telemetry
       CHORD_ADDRESS: chord-registry:${CHORD_REGISTRY_PORT:-50080}
       # m, the number of bits of an id.
-      CHORD_BITS: "5"
+      CHORD_BITS: ${CHORD_BITS:-5}
       # Time until a silent node is removed from the registry. Empty: the default of the role.
       CHORD_LEASE_MS: ${CHORD_LEASE_MS:-}
 
@@ -611,7 +606,6 @@ services:
     restart: always
     profiles: [tasks-postgres]
     image: postgres:18
-    networks: [tasks]
     volumes: ["postgres:/var/lib/postgresql"]
     environment: { POSTGRES_PASSWORD: "${POSTGRES_PASSWORD:-postgres}" }
 
@@ -647,7 +641,6 @@ services:
     profiles: [text]
     image: ensemble/text-server
     build: { <<: *build, args: { <<: *build-args, ROLE: text-server } }
-    networks: [text]
     ports: ["127.0.0.1:${TEXT_PORT:-5560}:${TEXT_PORT:-5560}"]
     environment: { <<: *telemetry, TEXT_ADDRESS: "text:${TEXT_PORT:-5560}" }
 
@@ -658,7 +651,6 @@ services:
     profiles: [transfer]
     image: ensemble/transfer-server
     build: { <<: *build, args: { <<: *build-args, ROLE: transfer-server } }
-    networks: [transfer]
     ports:
       - "127.0.0.1:${TRANSFER_PORT:-12300}:${TRANSFER_PORT:-12300}/udp"
       - "127.0.0.1:${TRANSFER_SIDE_PORT:-50131}:${TRANSFER_SIDE_PORT:-50131}"
@@ -678,7 +670,6 @@ services:
     profiles: [primes]
     image: ensemble/primes-server
     build: { <<: *build, args: { <<: *build-args, ROLE: primes-server } }
-    networks: [primes]
     ports:
       - "127.0.0.1:${PRIMES_PORT:-5550}:${PRIMES_PORT:-5550}"
       - "127.0.0.1:${PRIMES_SIDE_PORT:-50132}:${PRIMES_SIDE_PORT:-50132}"
@@ -870,7 +861,6 @@ services:
     profiles: [collector]
     image: otel/opentelemetry-collector-contrib:0.139.0
     command: [--config=/etc/collector.yaml]
-    networks: [overlay, raft, chord]
     ports: ["127.0.0.1:${COLLECTOR_PORT:-14317}:4317"]
     volumes: ["./docker/collector.yaml:/etc/collector.yaml:ro"]
 
@@ -878,7 +868,6 @@ services:
     <<: *container
     profiles: [collector]
     image: jaegertracing/jaeger:2.11.0
-    networks: [overlay]
     ports: ["127.0.0.1:${JAEGER_PORT:-16686}:16686"]
     tmpfs: ["/tmp:mode=1777"]
 
@@ -887,13 +876,17 @@ services:
     profiles: [collector]
     image: prom/prometheus:v3.7.3
     command: [--config.file=/etc/prometheus.yaml, --storage.tsdb.path=/prometheus]
-    networks: [overlay, raft, chord]
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
     volumes: ["./docker/prometheus.yaml:/etc/prometheus.yaml:ro"]
     tmpfs: ["/prometheus:mode=1777"]
 
+# All containers share the default network, for which Docker chooses a subnet that is not in use.
 networks:
+  # The link between the two hosts of the overlay. This machine gets neither an address on it nor a
+  # route to it, because many home networks have the same subnet.
   overlay:
+    internal: true
+    driver_opts: { com.docker.network.bridge.inhibit_ipv4: "true" }
     ipam:
       config:
         # By default the gateway would be 192.168.1.1, which is the first host.
@@ -901,40 +894,6 @@ networks:
           gateway: ${OVERLAY_GATEWAY:-192.168.1.254}
           # The range for containers without a fixed address, without the addresses of the hosts.
           ip_range: ${OVERLAY_RANGE:-192.168.1.128/25}
-
-  # Fixed, because Docker could choose a subnet that contains that of the overlay.
-  raft:
-    ipam: { config: [{ subnet: "${RAFT_SUBNET:-10.213.70.0/24}" }] }
-
-  chord:
-    ipam: { config: [{ subnet: "${CHORD_SUBNET:-10.213.80.0/24}" }] }
-
-  gossip:
-    ipam: { config: [{ subnet: "${GOSSIP_SUBNET:-10.213.100.0/24}" }] }
-
-  multicast:
-    ipam: { config: [{ subnet: "${MULTICAST_SUBNET:-10.213.110.0/24}" }] }
-
-  tasks:
-    ipam: { config: [{ subnet: "${TASKS_SUBNET:-10.213.60.0/24}" }] }
-
-  tokenring:
-    ipam: { config: [{ subnet: "${TOKENRING_SUBNET:-10.213.91.0/24}" }] }
-
-  text:
-    ipam: { config: [{ subnet: "${TEXT_SUBNET:-10.213.90.0/24}" }] }
-
-  primes:
-    ipam: { config: [{ subnet: "${PRIMES_SUBNET:-10.213.132.0/24}" }] }
-
-  broker:
-    ipam: { config: [{ subnet: "${BROKER_SUBNET:-10.213.133.0/24}" }] }
-
-  pipeline:
-    ipam: { config: [{ subnet: "${PIPELINE_SUBNET:-10.213.141.0/24}" }] }
-
-  transfer:
-    ipam: { config: [{ subnet: "${TRANSFER_SUBNET:-10.213.123.0/24}" }] }
 
 # Data that remains until `docker compose down --volumes`.
 volumes:

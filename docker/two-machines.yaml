@@ -11,6 +11,8 @@ x-build: &build { context: ., dockerfile: docker/Dockerfile }
 x-machine: &machine { network_mode: "${MACHINE:-host}", restart: always }
 
 x-environment: &environment
+  # A machine may have other networks, which must not reach the processes.
+  CHASSIS_ALL_INTERFACES: "off"
   # The console runs on the first machine.
   OTEL_EXPORTER_OTLP_TRACES_ENDPOINT: http://${HOST_1}:${CONSOLE_TRACES_PORT:-4317}
 
@@ -24,6 +26,13 @@ services:
     environment:
       CONSOLE_ADDRESS: 127.0.0.1:${CONSOLE_PORT:-8080}
       CONSOLE_TRACES: ${HOST_1}:${CONSOLE_TRACES_PORT:-4317}
+      CONSOLE_NODES: >-
+        overlay-a=${HOST_1}:${OVERLAY_A_PORT:-50051},
+        overlay-b=${HOST_1}:${OVERLAY_B_PORT:-50052},
+        overlay-c=${HOST_2}:${OVERLAY_C_PORT:-50053},
+        overlay-d=${HOST_1}:${OVERLAY_D_PORT:-50054},
+        overlay-e=${HOST_2}:${OVERLAY_E_PORT:-50055},
+        overlay-f=${HOST_2}:${OVERLAY_F_PORT:-50056}
 
   overlay-a:
     <<: *machine

@@ -5,6 +5,7 @@ import json
 import os
 import pathlib
 import re
+import shutil
 import signal
 import stat
 import subprocess
@@ -24,6 +25,8 @@ FILES = [
     "LICENSE",
     "compose.yaml",
     ".env",
+    "scripts/start_macos.sh",
+    "scripts/stop_all.sh",
     *map(str, pathlib.Path().glob("services/*/*.json")),
 ]
 # The first command of the README. It runs the only default member of the workspace.
@@ -73,7 +76,7 @@ def folder():
         path = pathlib.Path(name)
         for file in FILES:
             (path / file).parent.mkdir(parents=True, exist_ok=True)
-            (path / file).write_bytes((ROOT / file).read_bytes())
+            shutil.copy(ROOT / file, path / file)
         (path / "target").mkdir()
         (path / "target/release").symlink_to(ROOT / cli.PROGRAM.parent)
         tools = path / "bin"
@@ -199,8 +202,11 @@ def on_two_machines() -> None:
         inside = [["ip", "netns", "exec", name] for name in names]
         paths = [stack.enter_context(folder()) for _ in names]
         commands = [text.strip() for text in (first, second)]
-        for path, text, before in zip(paths, commands, inside, strict=True):
-            stack.enter_context(running(path, text, *before))
+        stack.enter_context(running(paths[0], commands[0], *inside[0]))
+        # The script of the second machine stands for its command.
+        script = commands[1].replace("ensemble up --host 2", "scripts/start_macos.sh")
+        stack.callback(shell, paths[1], "scripts/stop_all.sh\n", *inside[1])
+        shell(paths[1], f"{script}\n", *inside[1])
         forward = re.search(r"`(ensemble overlay forward --at 10[^`]+)`", readme())[1]
         for path, before in zip(paths, inside, strict=True):
             until(
@@ -238,6 +244,12 @@ def with_docker() -> None:
             shell(ROOT, text)
         moved = re.search(r"`(OVERLAY_SUBNET=[^`]+ docker compose) up --build`", readme())[1]
         shell(ROOT, f"{moved} up --build --detach --wait\n{moved} down\n")
+    with folder() as path:
+        [override] = re.findall(r"^```yaml override\n(.*?)^```$", readme(), re.M | re.DOTALL)
+        (path / "compose.override.yaml").write_text(override)
+        config = json.loads(shell(path, "docker compose --profile raft config --format json\n"))
+        nodes = [it for name, it in config["services"].items() if name.startswith("raft-")]
+        expect(all("RAFT_HEARTBEAT_MS" in it["environment"] for it in nodes), f"{nodes}")
     # The public images may be unreachable, so the configuration is only validated.
     for text in of("collector"):
         shell(ROOT, text.replace("up --build", "config --quiet"))

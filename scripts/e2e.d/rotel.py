@@ -14,7 +14,7 @@ OPTIONS = [
 
 
 def start() -> None:
-    """Starts it in the overlay's network, under the name of the collector in compose.yaml. Its
+    """Starts it in the default network, under the name of the collector in compose.yaml. Its
     container is empty, except for the libraries of this machine."""
     topology.remove_extra()
     agent = next(pathlib.Path("target/tools/lib").glob("python*/site-packages/rotel/rotel-agent"))
@@ -26,7 +26,7 @@ def start() -> None:
     options = {
         "--name": topology.container("collector"),
         "--label": topology.EXTRA,
-        "--network": topology.network(),
+        "--network": topology.network("default"),
         "--network-alias": "collector",
         "--user": "65532:65532",
         "--cap-drop": "ALL",

@@ -200,9 +200,9 @@ def evidence() -> str:
     return "\n".join(found)
 
 
-def network() -> str:
-    """The network of the overlay."""
-    return f"{PROJECT}_overlay"
+def network(name: str = "overlay") -> str:
+    """A network of compose.yaml."""
+    return f"{PROJECT}_{name}"
 
 
 def cut_host(host: str) -> None:

@@ -41,7 +41,7 @@ def contents(node: str) -> str:
 def network_address(node: str) -> str:
     """The address of a node's container."""
     networks = topology.inspect(node)["NetworkSettings"]["Networks"]
-    return networks[f"{topology.PROJECT}_raft"]["IPAddress"]
+    return networks[topology.network("default")]["IPAddress"]
 
 
 @contextlib.contextmanager
@@ -66,6 +66,12 @@ def up() -> str:
     started = time.monotonic()
     bring_up()
     return f"{leader()} leads after {time.monotonic() - started:.1f} s"
+
+
+@check("raft: the profile uses only the default network")
+def one_network() -> None:
+    used = topology.description(*PROFILE)["networks"]
+    expect(list(used) == ["default"], f"it creates {', '.join(used)}")
 
 
 @check("raft: the containers can write to their volumes, and have no other rights")

@@ -140,7 +140,7 @@ impl Call {
     }
 
     /// Records the status: of an error at once, otherwise when the trailers are sent.
-    fn record_response(mut self, response: Response<Body>) -> Response<Body> {
+    pub(crate) fn record_response(mut self, response: Response<Body>) -> Response<Body> {
         let headers = response.headers();
         let kind = headers.get("content-type").map(|kind| kind.as_bytes());
         if !kind.is_some_and(|kind| kind.starts_with(b"application/grpc")) {

@@ -87,19 +87,20 @@ pub struct Chassis {
 
 /// The `main` of a role's binary.
 pub fn run(role: &'static Role) -> ExitCode {
-    run_role(role, env::args().skip(1).collect())
+    run_role(role, role.name, env::args().skip(1).collect())
 }
 
-/// Runs a role with these arguments in its own runtime until it ends.
-pub fn run_role(role: &'static Role, arguments: Vec<String>) -> ExitCode {
+/// Runs a role with these arguments in its own runtime until it ends. `program` is what the user
+/// types before the arguments.
+pub fn run_role(role: &'static Role, program: &str, arguments: Vec<String>) -> ExitCode {
     let usage = |problem: &str| {
-        eprintln!("{}: {problem}; see `{} --help`", role.name, role.name);
+        eprintln!("{}: {problem}; see `{program} --help`", role.name);
         ExitCode::from(2)
     };
     let mut environment = Environment::of_process();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["-h" | "--help", ..] => {
-            print!("{}", help(role));
+            print!("{}", help(role, program));
             return ExitCode::SUCCESS;
         }
         ["-V" | "--version", ..] => {
@@ -109,7 +110,7 @@ pub fn run_role(role: &'static Role, arguments: Vec<String>) -> ExitCode {
         [guardian::ARGUMENT] => return guardian::run(),
         ["health"] => return exit_code(role, probe(role, &environment, "")),
         ["health", service] => return exit_code(role, probe(role, &environment, service)),
-        [option, ..] if option.starts_with('-') => {
+        ref given if let Some(option) = given.iter().find(|word| word.starts_with('-')) => {
             return usage(&format!("{option}: no such option"));
         }
         ref given if given.len() > role.arguments.len() => {
@@ -200,7 +201,7 @@ fn start_telemetry(
         tls.optional = common.tls_optional == settings::Switch::On;
     }
     let connector = Connector::new(tls);
-    refuse_clear_text(address, connector.is_secure())?;
+    refuse_clear_text(common.bound(address), connector.is_secure())?;
     Ok((Arc::new(Telemetry::start(role.name, environment, &connector)?), connector))
 }
 
@@ -270,7 +271,11 @@ fn public_address(addresses: &[IpAddr], only_v4: bool) -> Option<IpAddr> {
 
 fn is_private(ip: IpAddr) -> bool {
     match ip.to_canonical() {
-        IpAddr::V4(ip) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
+        IpAddr::V4(ip) => {
+            // 100.64.0.0/10 is not routed on the internet (RFC 6598). Tailscale uses it.
+            let is_shared = matches!(ip.octets(), [100, 64..128, ..]);
+            ip.is_loopback() || ip.is_private() || ip.is_link_local() || is_shared
+        }
         IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
     }
 }
@@ -281,12 +286,12 @@ fn own_addresses() -> anyhow::Result<Vec<IpAddr>> {
     Ok(interfaces.iter().map(|interface| interface.ip()).collect())
 }
 
-fn help(role: &Role) -> String {
+fn help(role: &Role, program: &str) -> String {
     let mut text = String::new();
     let arguments: Vec<_> = role.arguments.iter().map(|name| format!(" [{name}]")).collect();
     let _ = writeln!(text, "{}\n", role.about);
-    let _ = writeln!(text, "Usage: {}{}", role.name, arguments.concat());
-    let _ = writeln!(text, "       {} health [SERVICE]   checks the running process\n", role.name);
+    let _ = writeln!(text, "Usage: {program}{}", arguments.concat());
+    let _ = writeln!(text, "       {program} health [SERVICE]   checks the running process\n");
     for (prefix, variables) in [role.variables, (Common::PREFIX, Common::VARIABLES)] {
         for variable in variables {
             let _ = write!(text, "{prefix}{}", variable.field.to_uppercase());
@@ -328,9 +333,9 @@ mod tests {
         let addresses = |text: &str| {
             text.split(' ').map(|ip| ip.parse().expect("an address")).collect::<Vec<IpAddr>>()
         };
-        let pod = addresses("127.0.0.1 ::1 10.244.1.7 fd00::7 fe80::7");
+        let pod = addresses("127.0.0.1 ::1 10.244.1.7 100.64.0.0 100.127.255.255 fd00::7 fe80::7");
         assert_eq!(public_address(&pod, false), None);
-        let both = addresses("127.0.0.1 10.0.0.1 2001:db8::7 100.64.0.1");
+        let both = addresses("127.0.0.1 10.0.0.1 2001:db8::7 100.128.0.1");
         assert_eq!(public_address(&both, false), Some(both[2]));
         // 0.0.0.0 does not include IPv6 addresses.
         assert_eq!(public_address(&both, true), Some(both[3]));

@@ -1,5 +1,5 @@
-//! The server of a process: accepts a limited number of connections, serves gRPC and `/metrics` on
-//! one port, and drains before shutdown.
+//! The server of a process: accepts a limited number of connections, serves gRPC, `/health` and
+//! `/metrics` on one port, and drains before shutdown.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use axum::body::Body;
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
 use axum::{Router, extract};
@@ -38,6 +39,7 @@ use tracing::{debug, error, info, warn};
 use crate::calls::Calls;
 use crate::channel::Stream;
 use crate::faults::FaultInjector;
+use crate::health::{self, READINESS};
 use crate::observe::{Observer, ViewRequest};
 use crate::role::{listen_error, refuse_clear_text, refuse_public_address};
 use crate::telemetry::Telemetry;
@@ -56,9 +58,6 @@ const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often metrics are refreshed if they are pushed to a collector.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const STREAM_LIMIT: u32 = 1024;
-/// The name of the health status that covers all services. It is the same for all systems, so that
-/// all pods have the same probes.
-const READINESS: &str = "readiness";
 /// HTTP/2 flow control window of a stream, in bytes.
 const WINDOW: u32 = 1 << 20;
 
@@ -87,7 +86,9 @@ impl Chassis {
         });
         let mut services = self.with_observer(node, services, request_view.clone());
         if self.common.faults == Switch::On {
-            warn!("everybody who can reach this port can inject faults");
+            if !self.common.bound(self.address).ip().is_loopback() {
+                warn!("everybody who can reach this port can inject faults");
+            }
             let injector = FaultInjector { faults: self.faults.clone(), names: Arc::new(peers) };
             services = services.with(FaultServiceServer::new(injector));
         }
@@ -233,9 +234,10 @@ impl Chassis {
         }
         let pages = services.pages.clone();
         let router = router(services, &self.telemetry, refresh.clone());
-        let listener = listen(self.address, &self.shutdown).await?;
-        let tls = self.connector.tls().cloned();
-        let port = Port { tls: tls.clone(), router, pages, calls, shutdown: self.shutdown.clone() };
+        let listener = listen(self.common.bound(self.address), &self.shutdown).await?;
+        let (tls, shutdown) = (self.connector.tls().cloned(), self.shutdown.clone());
+        let page = health::Page { ready: ready.clone().into(), shutdown: shutdown.clone() };
+        let port = Port { tls: tls.clone(), router, pages, health: page, calls, shutdown };
         let second = match second {
             Some((address, router, pages)) => {
                 let listener = listen(address, &self.shutdown).await?;
@@ -342,15 +344,24 @@ fn router(services: Services, telemetry: &Arc<Telemetry>, refresh: Option<ViewRe
 /// that another website sends from a browser: without TLS these use HTTP/1.
 pub(crate) fn grpc_methods(routes: Routes) -> Router {
     let calls = middleware::from_fn(async |request: extract::Request, next: Next| {
-        let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
-        let is_call = kind.is_some_and(|kind| kind.starts_with(b"application/grpc"));
-        if !is_call || request.version() != Version::HTTP_2 {
+        if !is_grpc_call(&request) {
             let wrong = "use HTTP/2 and content-type: application/grpc\n";
             return (StatusCode::UNSUPPORTED_MEDIA_TYPE, wrong).into_response();
         }
         next.run(request).await
     });
-    routes.prepare().into_axum_router().route_layer(calls)
+    // The fallback of tonic answers every path with HTTP 200, which monitors take for success.
+    let unknown = async |request: extract::Request| match is_grpc_call(&request) {
+        true => tonic::Status::unimplemented("").into_http::<Body>(),
+        false => (StatusCode::NOT_FOUND, "no such page; try /health\n").into_response(),
+    };
+    routes.prepare().into_axum_router().route_layer(calls).fallback(unknown)
+}
+
+fn is_grpc_call(request: &extract::Request) -> bool {
+    let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    kind.is_some_and(|kind| kind.starts_with(b"application/grpc"))
+        && request.version() == Version::HTTP_2
 }
 
 async fn refresh_metrics(refresh: ViewRequest) {
@@ -472,6 +483,7 @@ struct Port {
     router: Router,
     /// The part of `router` that clients without a certificate can use.
     pages: Option<Router>,
+    health: health::Page,
     calls: Arc<Calls>,
     shutdown: Shutdown,
 }
@@ -524,13 +536,18 @@ impl Port {
         let service = service_fn({
             let (router, calls, has_request) =
                 (self.router, self.calls.clone(), has_request.clone());
-            let closing = closing.clone();
+            let (closing, health) = (closing.clone(), self.health);
             move |request: Request<Incoming>| {
                 has_request.store(true, Ordering::Relaxed);
                 let (router, call) = (router.clone(), calls.begin(request.uri().path()));
                 let closing = closing.clone();
+                let is_health = request.uri().path() == health::Page::PATH;
+                let health = is_health.then(|| health.respond(request.method()));
                 async move {
-                    let mut response = call.answer(router, request).await;
+                    let mut response = match health {
+                        Some(response) => call.record_response(response),
+                        None => call.answer(router, request).await,
+                    };
                     let headers = response.headers_mut();
                     if headers.get(header::CONNECTION).is_some_and(|value| value == "close") {
                         // HTTP/2 has no such header, so the connection is closed instead.

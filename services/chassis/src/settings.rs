@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::env;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 
 use anyhow::{Context as _, bail};
 use serde::Deserialize;
@@ -85,6 +85,9 @@ settings! {
     pub struct Common from "CHASSIS_" {
         /// Address and port to listen on, instead of the role's own.
         listen: Option<String> = "",
+        /// `on` listens on all interfaces, for a container in several networks. The process still
+        /// exits when its own address has vanished.
+        all_interfaces: Switch = "off",
         /// The log level, or a filter such as `info,overlay=debug`.
         log: String = "info",
         /// `json`, `pretty`, or `auto`: pretty on a terminal, JSON elsewhere.
@@ -98,7 +101,7 @@ settings! {
         /// one process at a time.
         tls_optional: Switch = "off",
         /// `on` serves `ensemble.faults.v1.FaultService`, which lets everybody who can reach the
-        /// port inject faults.
+        /// port inject faults. `ensemble up` turns it on for processes on loopback.
         faults: Switch = "off",
         /// Time for open requests to finish at shutdown, in milliseconds.
         grace_ms: u64 = "5000",
@@ -106,6 +109,20 @@ settings! {
         connections: usize = "4096",
         /// `on` stops the process when standard input closes, which means that the parent exited.
         tied: Switch = "off",
+    }
+}
+
+impl Common {
+    /// Returns the address to bind for a process with this address.
+    pub(crate) fn bound(&self, address: SocketAddr) -> SocketAddr {
+        let all: IpAddr = match address {
+            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        match self.all_interfaces {
+            Switch::On => SocketAddr::new(all, address.port()),
+            Switch::Off => address,
+        }
     }
 }
 

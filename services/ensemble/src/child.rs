@@ -22,7 +22,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(crate) struct Launch {
     executable: PathBuf,
-    /// The working directory.
+    /// The working directory, and so the base of relative paths in settings.
     folder: PathBuf,
 }
 

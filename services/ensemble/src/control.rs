@@ -33,12 +33,23 @@ const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) enum Request {
     /// Adds services, with the profiles they belong to.
     Add { profiles: Vec<String>, units: Vec<Unit> },
+    /// Fails unless services run with these settings. The state file does not list them, because
+    /// some are secrets.
+    Expect(Vec<Setting>),
     /// Starts stopped services.
     Start(Vec<String>),
     /// Stops services and does not restart them.
     Stop(Vec<String>),
     /// Stops all services and the supervisor.
     Down,
+}
+
+/// The value of one variable of a service.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Setting {
+    pub(crate) service: String,
+    pub(crate) name: String,
+    pub(crate) value: String,
 }
 
 type Answer = Result<(), String>;

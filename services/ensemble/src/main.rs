@@ -21,6 +21,7 @@ mod registry;
 mod render;
 mod roles;
 mod runner;
+mod settings;
 mod state;
 mod substitute;
 mod supervisor;

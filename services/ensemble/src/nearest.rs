@@ -13,7 +13,7 @@ pub(crate) fn suggestion<'a>(word: &str, candidates: impl IntoIterator<Item = &'
 }
 
 /// Returns the candidate with the fewest edits, if at most a third of `word` is wrong.
-fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str> {
     let best = candidates.iter().map(|name| (levenshtein(word, name), *name)).min();
     let limit = (word.chars().count() + 1) / 3;
     best.filter(|(edits, _)| *edits <= limit).map(|(_, name)| name)

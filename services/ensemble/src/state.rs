@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// How long `ensemble ps` may hold the lock while it checks for a supervisor.
 const CHECK_TIME: Duration = Duration::from_millis(200);
+/// Contains locks, state, logs and volumes.
+pub(crate) const NAME: &str = ".ensemble";
 const LOCK_FILE: &str = "lock";
 /// The process id of the supervisor. Windows lets nobody else read a locked file.
 const PID_FILE: &str = "pid";
@@ -120,6 +122,11 @@ impl State {
 impl Folder {
     pub(crate) fn at(path: &Path) -> Self {
         Self(path.to_owned())
+    }
+
+    /// The state folder inside this folder.
+    pub(crate) fn within(home: &Path) -> Self {
+        Self(home.join(NAME))
     }
 
     pub(crate) fn path(&self) -> &Path {

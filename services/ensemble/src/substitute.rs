@@ -1,37 +1,28 @@
 //! Translates the values of a container's environment for a child process: addresses and service
 //! names become loopback, and mounted paths become paths on this machine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
-const LOOPBACK: &str = "127.0.0.1";
+pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
 const ALL_INTERFACES: &str = "0.0.0.0";
 
-/// Replaces host addresses, service names before a port (`raft-1:50071`) and 0.0.0.0. Only whole
-/// words are replaced.
-pub(crate) fn to_loopback(
-    value: &str,
-    addresses: &BTreeSet<String>,
-    services: &BTreeSet<String>,
-) -> String {
+/// Replaces the keys of `hosts` by their values: IP addresses everywhere, and service names before
+/// a port (`raft-1:50071`). 0.0.0.0 becomes loopback. Only whole words are replaced.
+pub(crate) fn to_addresses(value: &str, hosts: &BTreeMap<String, String>) -> String {
     let mut result = String::with_capacity(value.len());
     let mut rest = value;
     while !rest.is_empty() {
         let (word, after) = rest.split_at(rest.find(|c| !in_word(c)).unwrap_or(rest.len()));
-        let port_follows = || {
-            after
-                .strip_prefix(':')
-                .is_some_and(|port| port.starts_with(|c: char| c.is_ascii_digit()))
-        };
-        if word == ALL_INTERFACES
-            || addresses.contains(word)
-            || (services.contains(word) && port_follows())
-        {
-            result.push_str(LOOPBACK);
-        } else {
-            result.push_str(word);
-        }
+        let port = after.strip_prefix(':');
+        let port_follows = port.is_some_and(|port| port.starts_with(|c: char| c.is_ascii_digit()));
+        result.push_str(match hosts.get(word) {
+            Some(address) if port_follows || word.parse::<IpAddr>().is_ok() => address,
+            None if word == ALL_INTERFACES => LOOPBACK,
+            Some(_) | None => word,
+        });
         let (between, next) = after.split_at(after.find(in_word).unwrap_or(after.len()));
         result.push_str(between);
         rest = next;
@@ -82,8 +73,8 @@ mod tests {
 
     #[test]
     fn only_whole_words_are_replaced() {
-        let addresses = set(&["192.168.1.1", "192.168.1.2"]);
-        let services = set(&["raft-1", "raft-10", "console", "text"]);
+        let hosts = set(&["192.168.1.1", "192.168.1.2", "raft-1", "raft-10", "console", "text"]);
+        let hosts = hosts.into_iter().map(|host| (host, LOOPBACK.to_owned())).collect();
         let table = [
             ("A=192.168.1.1:1, B=192.168.1.2:2", "A=127.0.0.1:1, B=127.0.0.1:2"),
             ("192.168.1.10:1 1192.168.1.1:2", "192.168.1.10:1 1192.168.1.1:2"),
@@ -98,7 +89,7 @@ mod tests {
             ("ünï 192.168.1.1 cödé", "ünï 127.0.0.1 cödé"),
         ];
         for (value, expected) in table {
-            assert_eq!(to_loopback(value, &addresses, &services), expected, "{value}");
+            assert_eq!(to_addresses(value, &hosts), expected, "{value}");
         }
     }
 

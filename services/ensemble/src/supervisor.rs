@@ -1,6 +1,7 @@
 //! Runs all services of a plan, each with its own runner, and records their state. Other commands
 //! can add, stop and start services through the control port.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::child::Launch;
 use crate::clock::{rfc3339, short};
-use crate::control::{self, Call, Request};
+use crate::control::{self, Call, Request, Setting};
 use crate::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
 use crate::paint::{Palette, service_colour};
 use crate::preflight::addresses;
@@ -116,6 +117,8 @@ struct Services {
     state: State,
     /// The phase of each service, which its dependants watch.
     phases: Vec<watch::Sender<Phase>>,
+    /// The environment of each service.
+    environments: BTreeMap<String, BTreeMap<String, String>>,
     /// The ports of all services.
     reserved: Vec<TcpSocket>,
     stops: Vec<watch::Sender<Stop>>,
@@ -154,6 +157,7 @@ impl Services {
                 services: Vec::new(),
             },
             phases: Vec::new(),
+            environments: BTreeMap::new(),
             stops: Vec::new(),
             runners: JoinSet::new(),
             ended: Vec::new(),
@@ -181,11 +185,13 @@ impl Services {
             if let Some(known) = self.position(&unit.service) {
                 if let Some(runner) = self.ended.iter_mut().find(|it| it.position == known) {
                     self.state.services[known] = waiting(&unit);
+                    self.environments.insert(unit.service.clone(), unit.environment.clone());
                     runner.unit = unit;
                     self.start(known);
                 }
                 continue;
             }
+            self.environments.insert(unit.service.clone(), unit.environment.clone());
             self.reserved.extend(reserve(&unit));
             let log = LogFile::open(self.folder.log(&unit.service))?;
             let colour = service_colour(position);
@@ -243,6 +249,20 @@ impl Services {
         self.phases[position].send_replace(phase);
     }
 
+    fn expect(&self, settings: &[Setting]) -> Result<()> {
+        let differs = |Setting { service, name, value }: &&Setting| {
+            self.environments.get(service).and_then(|all| all.get(name)) != Some(value)
+        };
+        let different: Vec<_> = settings.iter().filter(differs).collect();
+        let Some(Setting { service, name, .. }) = different.first() else { return Ok(()) };
+        let services: BTreeSet<_> = different.iter().map(|it| it.service.as_str()).collect();
+        let services = Vec::from_iter(services).join(" ");
+        bail!(
+            "{service} is running with another value of {name}; run `ensemble stop {services}` \
+             first"
+        )
+    }
+
     fn execute(&mut self, request: Request) -> Result<()> {
         ensure!(self.stopping == Stop::No, "all services are stopping");
         let (verb, names, action): (_, _, fn(&mut Self, usize)) = match request {
@@ -252,6 +272,7 @@ impl Services {
                 // The other command shows their logs.
                 return self.add(profiles, units, None);
             }
+            Request::Expect(settings) => return self.expect(&settings),
             Request::Start(names) => ("starting", names, Self::start),
             Request::Stop(names) => ("stopping", names, Self::stop),
             Request::Down => {

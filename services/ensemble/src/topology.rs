@@ -18,12 +18,12 @@ use crate::embedded;
 use crate::interpolate::Use;
 use crate::nearest::suggestion;
 use crate::roles;
-use crate::substitute::{to_loopback, to_source, to_tls};
+use crate::settings::UserSettings;
+use crate::state::NAME as STATE_FOLDER;
+use crate::substitute::{LOOPBACK, to_addresses, to_source, to_tls};
 
 /// Searched for in the current folder and its parents.
 const FILE: &str = "compose.yaml";
-/// Contains locks, state, logs and volumes.
-const STATE_FOLDER: &str = ".ensemble";
 /// Variables that child processes inherit, in any case: Windows has `Path`.
 const INHERITED_VARIABLES: [&str; 11] = [
     "HOME",
@@ -55,6 +55,7 @@ pub(crate) struct Topology {
     services: BTreeMap<String, Service>,
     /// From `COMPOSE_PROFILES`.
     default_profiles: Vec<String>,
+    pub(crate) settings: UserSettings,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -98,6 +99,12 @@ pub(crate) struct Unit {
     /// The variables used in its values.
     #[serde(skip)]
     pub(crate) uses: Vec<Use>,
+    /// The variables that the compose file keeps empty, whatever the user sets.
+    #[serde(skip)]
+    pub(crate) blank: Vec<String>,
+    /// The names of its settings that the user has set.
+    #[serde(skip)]
+    pub(crate) user_settings: Vec<String>,
 }
 
 impl Unit {
@@ -153,7 +160,9 @@ impl Topology {
         let mut compose = Compose::parse(text).with_context(|| file.to_owned())?;
         compose.interpolate(&lookup).with_context(|| file.to_owned())?;
         let profiles = lookup("COMPOSE_PROFILES").unwrap_or_default();
+        let own = caller.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Self {
+            settings: UserSettings::new(variables.into_iter().chain(own), text),
             home: folder.to_owned(),
             file: file.to_owned(),
             folder: folder.to_owned(),
@@ -346,6 +355,7 @@ impl Topology {
         let after =
             service.depends_on.0.iter().filter(|(other, _)| order.contains(&other.as_str()));
         let after = after.map(|(other, dependency)| (other.clone(), dependency.condition));
+        let blank = service.environment.0.iter().filter(|(_, value)| value.as_deref() == Some(""));
         Ok(Unit {
             service: name.to_owned(),
             role,
@@ -360,6 +370,8 @@ impl Topology {
             health_retries: service.health_retries(),
             mounts: mounts.into_iter().map(|(_, path)| path).collect(),
             uses: service.uses.clone(),
+            blank: blank.map(|(name, _)| name.clone()).collect(),
+            user_settings: Vec::new(),
         })
     }
 
@@ -397,11 +409,7 @@ impl Topology {
             .collect();
         let mounts = mounts.iter().map(|(target, mount)| (target.clone(), mount.path.clone()));
         let mounts: Vec<_> = mounts.collect();
-        let addresses: BTreeSet<String> = match selection.host {
-            // The hosts are separate machines.
-            Some(_) => BTreeSet::new(),
-            None => self.services.values().flat_map(Service::addresses).cloned().collect(),
-        };
+        let hosts = self.hosts(selection);
         let services: BTreeSet<String> = self.services.keys().cloned().collect();
         for (variable, value) in &service.environment.0 {
             let Some(value) = value.as_deref().filter(|value| !value.is_empty()) else {
@@ -411,9 +419,11 @@ impl Topology {
                 Some(_) => &to_tls(value, &services),
                 None => value,
             };
-            let value = to_loopback(&to_source(value, &mounts), &addresses, &services);
+            let value = to_addresses(&to_source(value, &mounts), &hosts);
             environment.insert(variable.clone(), value);
         }
+        // Only a container has several networks.
+        environment.remove("CHASSIS_ALL_INTERFACES");
         if let Some(certs) = &selection.certs {
             let folder = certs.join(name).display().to_string();
             environment.insert("CHASSIS_TLS_DIR".to_owned(), folder);
@@ -421,6 +431,19 @@ impl Topology {
         // The child stops when its standard input closes, so that it does not outlive its parent.
         environment.insert("CHASSIS_TIED".to_owned(), "on".to_owned());
         environment
+    }
+
+    /// Returns the address at which a child process reaches each service and each fixed address.
+    fn hosts(&self, selection: &Selection) -> BTreeMap<String, String> {
+        let mut hosts = BTreeMap::new();
+        for (name, service) in &self.services {
+            // With `--host`, the hosts are separate machines.
+            let machine = service.addresses().first().filter(|_| selection.host.is_some());
+            for host in service.addresses().iter().chain([name]) {
+                hosts.insert(host.clone(), machine.map_or(LOOPBACK, String::as_str).to_owned());
+            }
+        }
+        hosts
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the plans for the repository's compose file and for invalid files.
 
 use super::*;
+use crate::settings::Conflict;
 
 fn environment(pairs: &[(&str, &str)]) -> Environment {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -147,6 +148,77 @@ fn host_selects_three_roles_with_real_addresses() {
     let profiles = vec!["raft".to_owned()];
     let error = refusal(&topology, &Selection { profiles, host: Some(1), ..Selection::default() });
     assert!(error.contains("nothing to run"), "{error}");
+}
+
+/// Returns the plan of a profile with these variables of the user, and the warnings.
+fn configured(profile: &str, variables: &[(&str, &str)]) -> Result<(Plan, Vec<String>)> {
+    let caller = environment(variables);
+    let topology = repository_topology(&caller);
+    let mut plan = topology.plan(&profiles(&[profile]), &caller)?;
+    let warnings = topology.settings.apply(&mut plan.units, Conflict::Replace)?;
+    Ok((plan, warnings))
+}
+
+#[test]
+fn every_setting_reaches_its_role_or_is_rejected() {
+    let (plain, _) = configured("*", &[]).expect("a plan");
+    let mut checked = BTreeSet::new();
+    for unit in &plain.units {
+        let (prefix, variables) = unit.role.variables;
+        for variable in variables.iter().filter(|it| checked.insert((unit.role.name, it.field))) {
+            let name = format!("{prefix}{}", variable.field.to_uppercase());
+            // Few settings accept this value. An error about it shows that it has arrived, too.
+            match configured("*", &[(&name, "4321")]) {
+                Ok((plan, _)) => {
+                    let mut values = plan.units.iter().filter_map(|it| it.environment.get(&name));
+                    assert!(values.any(|value| value == "4321"), "{name} is ignored");
+                }
+                Err(error) => {
+                    let error = format!("{error:#}");
+                    assert!(error.contains(&name) || error.contains("4321"), "{name}: {error}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn settings_reach_only_the_roles_that_have_them() {
+    let variables = [("TASKS_SLOTS", "9"), ("CHASSIS_GRACE_MS", "7"), ("TASKS_OF_TODAY", "x")];
+    let (plan, warnings) = configured("tasks", &variables).expect("a plan");
+    for Unit { role, environment, .. } in &plan.units {
+        assert_eq!(environment.contains_key("TASKS_SLOTS"), role.name == "task-worker");
+        assert_eq!(environment["CHASSIS_GRACE_MS"], "7");
+    }
+    assert!(matches!(&warnings[..], [only] if only.starts_with("TASKS_OF_TODAY")), "{warnings:?}");
+}
+
+#[test]
+fn setting_that_cannot_take_effect_is_an_error() {
+    for (name, expected) in [
+        ("RAFT_HEARTBEAT", "did you mean RAFT_HEARTBEAT_MS?"),
+        ("RAFT_DIRECTORY", "raft-1 and raft-2 each need their own value"),
+        ("CHASSIS_TLS_DIR", "use --certs"),
+    ] {
+        let error = configured("raft", &[(name, "1")]).err().expect(name).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn faults_are_on_only_on_loopback() {
+    let faults = |unit: &Unit| unit.environment.get("CHASSIS_FAULTS").cloned();
+    let (plan, _) = configured("raft", &[]).expect("a plan");
+    assert_eq!(faults(nodes(&plan)[0]).as_deref(), Some("on"));
+    let (plan, _) = configured("raft", &[("CHASSIS_FAULTS", "off")]).expect("a plan");
+    assert_eq!(faults(nodes(&plan)[0]).as_deref(), Some("off"));
+    let caller = environment(&[]);
+    let topology = repository_topology(&caller);
+    let selection = Selection { host: Some(1), ..Selection::default() };
+    let mut plan = topology.plan(&selection, &caller).expect("a plan");
+    topology.settings.apply(&mut plan.units, Conflict::Replace).expect("valid");
+    assert_eq!(faults(nodes(&plan)[0]), None);
+    assert!(!nodes(&plan)[0].environment.contains_key("CHASSIS_ALL_INTERFACES"));
 }
 
 #[test]

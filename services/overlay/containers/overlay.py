@@ -48,6 +48,16 @@ def up() -> str:
     return f"{len(services)} containers"
 
 
+@check("overlay: the hosts have their addresses, and this machine has no route to them")
+def no_route() -> None:
+    for host, process in [("host-1", "A"), ("host-2", "C")]:
+        address, _ = topology.addresses()[process]
+        inside = ["nsenter", "-t", str(topology.pid(host)), "-n"]
+        expect(f"{address}/" in topology.command(*inside, "ip", "address"), f"{host}: no {address}")
+        routes = topology.command("ip", "route", "show", "table", "all", "match", address)
+        expect(" dev br-" not in routes, f"a network of Docker takes {address}: {routes}")
+
+
 @check("overlay: the containers have no rights that they do not need")
 def unprivileged() -> None:
     for process in topology.PROCESSES:

@@ -34,7 +34,7 @@ pub use self::history::{Call, History, Outcome};
 pub use self::judgement::{Judgement, Violation};
 pub use self::load::Load;
 pub use self::observation::{Condition, Mark, NodeLine};
-pub use self::report::{html, json_lines};
+pub use self::report::{html, is_history, is_report, json_lines};
 pub use self::run::{Options, Progress, Proof, Site, run};
 pub use self::simulated::{ChangeEffects, Defect, Model, Run, persist_last, simulate};
 pub use self::story::{Finding, Flaw, assert_finds_only_flaws, assert_flaws_are_caught, find};

@@ -130,3 +130,17 @@ pub fn json_lines(history: &History) -> String {
     }
     lines
 }
+
+/// Whether a file that begins with this text was written by [`html`].
+pub fn is_report(beginning: &str) -> bool {
+    let (head, _) = PAGE.split_once("<title>").expect("the page has a title");
+    beginning.starts_with(head)
+}
+
+/// Whether a file that begins with this text was written by [`json_lines`].
+pub fn is_history(beginning: &str) -> bool {
+    let is_call =
+        |call: Value| ["client", "operation", "began_us"].map(|key| call.get(key).is_some());
+    let first = beginning.lines().next();
+    first.is_none_or(|line| serde_json::from_str(line).is_ok_and(|call| is_call(call) == [true; 3]))
+}

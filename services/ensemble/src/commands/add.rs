@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use chassis::platform::StopSignals;
+use chassis::{Common, Settings as _};
 use tokio::time::{Instant, sleep};
 
-use super::up::Arguments;
+use super::up::{self, Arguments};
 use super::{Context, detach, logs};
-use crate::control::{self, Request};
+use crate::control::{self, Request, Setting};
 use crate::preflight;
 use crate::state::{Folder, State};
 use crate::supervisor::stop_signals;
-use crate::topology::{Selection, Topology};
+use crate::topology::{Selection, Topology, Unit};
 use crate::welcome::welcome;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,9 +41,10 @@ pub(crate) async fn run(
          `ensemble down`"
     );
     selection.certs = own_certs.map(Path::to_owned);
-    let mut plan = topology.plan(&selection, &context.environment)?;
+    let mut plan = up::plan(topology, &selection, context)?;
     let runs = |name: &str| state.service(name).is_some_and(|known| !known.state.is_over());
-    plan.units.retain(|unit| !runs(&unit.service));
+    let running: Vec<_> = plan.units.extract_if(.., |unit| runs(&unit.service)).collect();
+    check_settings(folder, &running, plan.units.is_empty()).await?;
     if plan.units.is_empty() {
         let profiles = plan.profiles.join(", ");
         writeln!(io::stdout(), "{profiles} is already running; see `ensemble ps`")?;
@@ -55,6 +57,24 @@ pub(crate) async fn run(
     control::send(folder, &request).await?;
     let added = Added { folder, names, context, started: Instant::now() };
     if arguments.detach { added.wait(arguments.timeout).await } else { added.follow(signals).await }
+}
+
+/// Fails if services that are running lack a setting that the user has set now. A setting that all
+/// roles share is meant for the new services, unless there are none.
+async fn check_settings(folder: &Folder, running: &[Unit], adds_nothing: bool) -> Result<()> {
+    let mut expected = Vec::new();
+    for Unit { service, environment, user_settings, .. } in running {
+        let names = user_settings.iter();
+        for name in names.filter(|name| adds_nothing || !name.starts_with(Common::PREFIX)) {
+            let (service, value) = (service.clone(), environment[name].clone());
+            expected.push(Setting { service, name: name.clone(), value });
+        }
+    }
+    if expected.is_empty() {
+        Ok(())
+    } else {
+        control::send(folder, &Request::Expect(expected)).await
+    }
 }
 
 /// Waits for the state of a supervisor that may have just started.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, replace_file};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -31,8 +31,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Create a certificate authority, and a certificate for every service of compose.yaml
 ///
 /// Writes ca.crt and ca.key, and a folder with tls.crt, tls.key and ca.crt for every service and
-/// for
-/// clients (`client`). CHASSIS_TLS_DIR names such a folder. An existing authority is used again.
+/// for clients (`client`). CHASSIS_TLS_DIR names such a folder. An existing authority is used
+/// again.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble certs && ensemble up --tls
@@ -57,9 +57,13 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let topology = context.topology()?;
     let out = arguments.out.clone().unwrap_or_else(|| topology.home.join(FOLDER));
     let existed = out.join("ca.crt").exists() && !arguments.force;
-    let authority = if existed { Authority::read(&out)? } else { Authority::make(&out)? };
+    let existing = existed.then(|| Authority::read(&out)).transpose()?;
     let mut services: Vec<&str> = topology.role_services().collect();
     services.push(CLIENT);
+    if !arguments.force {
+        refuse_to_replace(&out, &services, existing.as_ref())?;
+    }
+    let authority = existing.map_or_else(|| Authority::make(&out), Ok)?;
     for service in &services {
         let mut names = topology.names_of(service);
         names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
@@ -75,6 +79,25 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     writeln!(screen, "{count} certificates for {days} days, signed by {whose}, in {out}")?;
     writeln!(screen, "use them with `ensemble up --certs {out}`, and keep {out}/ca.key private")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if a key or a certificate that is not from this authority would be replaced.
+fn refuse_to_replace(out: &Path, services: &[&str], authority: Option<&Authority>) -> Result<()> {
+    let is_ours = |folder: &PathBuf| {
+        let issuer = fs::read_to_string(folder.join("ca.crt"));
+        authority.is_some_and(|authority| issuer.is_ok_and(|pem| pem == authority.pem))
+    };
+    let folders = services.iter().map(|service| out.join(service)).filter(|it| !is_ours(it));
+    let files = folders.flat_map(|it| ["ca.crt", "tls.key", "tls.crt"].map(|name| it.join(name)));
+    let mut files = files.chain(authority.is_none().then(|| out.join("ca.key")));
+    match files.find(|file| fs::symlink_metadata(file).is_ok()) {
+        Some(file) => bail!(
+            "{} exists, and belongs to another authority: choose another folder with --out, or \
+             replace it with --force",
+            file.display()
+        ),
+        None => Ok(()),
+    }
 }
 
 struct Authority {

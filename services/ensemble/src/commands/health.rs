@@ -7,9 +7,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use chassis::health::{Status, check};
+use chassis::health::{READINESS, Status, check};
 use command::{Cell, Colour, Table};
 use serde_json::json;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -19,7 +20,7 @@ use crate::topology::Selection;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Check the health of services; exit with 1 if one is not serving
+/// Check that services are ready; exit with 1 if one is not
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble health                          all running services
@@ -138,10 +139,17 @@ impl Services {
             return Err(anyhow!("there is no service {target}{hint}"));
         }
         let resolved = timeout(CHECK_TIMEOUT, tokio::net::lookup_host(target)).await;
-        let mut found = resolved
+        let found = resolved
             .with_context(|| format!("resolving {target} timed out"))?
             .with_context(|| format!("cannot resolve {target}"))?;
-        found.next().with_context(|| format!("{target} has no address"))
+        let found: Vec<_> = found.collect();
+        // `localhost` may be ::1 first, while the service listens on 127.0.0.1.
+        for address in found.iter().filter(|_| found.len() > 1) {
+            if let Ok(Ok(_)) = timeout(CHECK_TIMEOUT, TcpStream::connect(address)).await {
+                return Ok(*address);
+            }
+        }
+        found.first().copied().with_context(|| format!("{target} has no address"))
     }
 }
 
@@ -154,7 +162,7 @@ pub(crate) async fn check_all(
     for (position, address) in addresses.into_iter().enumerate() {
         let certs = certs.map(Path::to_owned);
         asking.spawn(async move {
-            let answer = match check(address, certs.as_deref(), "", CHECK_TIMEOUT).await {
+            let answer = match check(address, certs.as_deref(), READINESS, CHECK_TIMEOUT).await {
                 Ok(Status::Serving) => Health::Serving,
                 Ok(Status::NotServing) => Health::NotServing,
                 Err(error) => Health::Unreachable(format!("{error:#}")),

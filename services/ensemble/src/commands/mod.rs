@@ -19,7 +19,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use chassis::Environment;
-use clap::{Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::paint::Palette;
 use crate::registry::Registry;
@@ -142,6 +143,12 @@ impl Context {
 
 impl Cli {
     pub(crate) fn run(self) -> Result<ExitCode> {
+        if self.file.is_some()
+            && let Some(Command::Role(_) | Command::Completions(_)) = self.command
+        {
+            let reason = "this command reads no compose file: remove --file";
+            Self::command().error(ErrorKind::ArgumentConflict, reason).exit();
+        }
         // A role creates its own runtime.
         if let Some(Command::Role(arguments)) = self.command {
             return role::run(arguments);
@@ -185,8 +192,6 @@ impl Cli {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

@@ -4,14 +4,14 @@ mod flaw;
 mod show;
 mod site;
 
-use std::fs;
-use std::io::{self, Write as _};
-use std::path::{PathBuf, absolute};
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::platform::StopSignals;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
@@ -21,6 +21,7 @@ use prove::{FaultKind, Proof, Workload};
 use self::show::Screen;
 use self::site::{Processes, Volumes};
 use super::Context;
+use crate::state::Folder;
 use crate::supervisor::stop_signals;
 
 /// The system, and how to prove it.
@@ -54,14 +55,15 @@ struct Options {
     #[arg(long, value_name = "NUMBER", default_value_t = 20,
         value_parser = clap::value_parser!(u64).range(1..=1_000))]
     rate: u64,
-    /// Use the topology that is running, in containers too; it needs CHASSIS_FAULTS=on
+    /// Use the topology that is running, in containers too, which need CHASSIS_FAULTS=on
     #[arg(long)]
     running: bool,
     /// The folder for the report and the history [default: .ensemble/prove/SYSTEM]
     #[arg(long, value_name = "FOLDER")]
     output: Option<PathBuf>,
     /// Break a rule of the algorithm, in the simulator, and tell what comes of it
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", conflicts_with_all =
+        ["length", "faults", "without_faults", "clients", "rate", "running", "output"])]
     flaw: Option<String>,
 }
 
@@ -131,14 +133,17 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         return flaw::run(workload, name, options.seed, context.palette);
     }
     let signals = stop_signals()?;
-    let output = match &options.output {
-        Some(folder) => absolute(folder)?,
-        None => {
-            let folder = context.folder()?;
-            folder.make()?;
-            folder.path().join("prove").join(workload.system)
-        }
-    };
+    let chosen = options.output.as_deref().map(absolute).transpose()?;
+    // The processes run in a state folder, because nothing outside of one may be deleted.
+    let state = chosen.as_deref().map_or_else(|| context.folder(), |it| Ok(Folder::within(it)))?;
+    let own = state.path().join("prove").join(workload.system);
+    let output = chosen.unwrap_or_else(|| own.clone());
+    let (report, history) = (output.join("report.html"), output.join("history.jsonl"));
+    if output != own {
+        refuse_to_replace(&report, prove::is_report)?;
+        refuse_to_replace(&history, prove::is_history)?;
+    }
+    state.make()?;
     fs::create_dir_all(&output).with_context(|| format!("cannot make {}", output.display()))?;
     // A short number is easier to pass on.
     let seed = options.seed.unwrap_or_else(|| chassis::seed() % 1_000_000);
@@ -158,17 +163,32 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
             prove(workload, &plan, Processes::new(workload.system, context, volumes)?, signals)
                 .await
         };
-        site::with_topology(workload.system, &output.join("site"), context, work).await?
+        site::with_topology(workload.system, &own.join("site"), context, work).await?
     };
-    let report = output.join("report.html");
     let write = |path: &PathBuf, text: String| {
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
     };
     write(&report, prove::html(workload, command_line(workload, &options, seed), &proof))?;
-    write(&output.join("history.jsonl"), prove::json_lines(&proof.history))?;
+    write(&history, prove::json_lines(&proof.history))?;
     let summary = show::summary(workload, seed, &proof, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
     Ok(if proof.holds() { ExitCode::SUCCESS } else { ExitCode::from(VIOLATED) })
+}
+
+/// Fails if the file exists, unless its beginning shows that an earlier run wrote it.
+fn refuse_to_replace(path: &Path, is_ours: fn(&str) -> bool) -> Result<()> {
+    let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(()) };
+    let mut beginning = Vec::new();
+    if metadata.is_file() {
+        let read = File::open(path).and_then(|file| file.take(1 << 20).read_to_end(&mut beginning));
+        read.with_context(|| format!("cannot read {}", path.display()))?;
+    }
+    ensure!(
+        metadata.is_file() && is_ours(&String::from_utf8_lossy(&beginning)),
+        "{} exists, and is not from an earlier run; move it, or choose another --output",
+        path.display()
+    );
+    Ok(())
 }
 
 async fn prove(

@@ -25,7 +25,8 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
     let mut words = arguments.words.into_iter();
     if let Some(name) = words.next() {
-        return Ok(chassis::run_role(roles::find(&name)?, words.collect()));
+        let program = format!("ensemble role {name}");
+        return Ok(chassis::run_role(roles::find(&name)?, &program, words.collect()));
     }
     let mut table = Table::new(["ROLE", "DESCRIPTION"]);
     for role in roles::all() {

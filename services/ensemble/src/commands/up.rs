@@ -11,8 +11,9 @@ use super::{Context, add, detach};
 use crate::child::Launch;
 use crate::preflight;
 use crate::registry::Registry;
+use crate::settings::Conflict;
 use crate::supervisor::{Supervisor, forward, stop_signals};
-use crate::topology::{Selection, Topology};
+use crate::topology::{Plan, Selection, Topology};
 
 /// How long child processes of a killed supervisor may occupy their ports.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
@@ -23,6 +24,8 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
 /// compose.yaml. Services that exit are restarted by their restart policies. When this command
 /// ends, all of its services end too.
 ///
+/// Every setting in `ensemble role ROLE --help` can be set in the environment or in `.env`.
+///
 /// If a topology is already running, the services are added to it, and Ctrl-C stops only them.
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = "Examples:
@@ -30,6 +33,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
   ensemble up overlay --detach            in the background
   ensemble up raft                        the replicated store as well
   OVERLAY_A_PORT=40051 ensemble up        with another port
+  GOSSIP_K=2 ensemble up gossip           with a setting of the role
   ensemble certs && ensemble up --tls     with mutual TLS
   HOST_1=10.0.0.1 HOST_2=10.0.0.2 ensemble up --host 1
                                           the processes of host 1; use --host 2 on the other")]
@@ -44,7 +48,8 @@ pub(crate) struct Arguments {
     #[arg(long, short)]
     pub(crate) detach: bool,
     /// With --detach: how many seconds to wait until all are healthy
-    #[arg(long, value_name = "SECONDS", default_value_t = detach::DEFAULT_TIMEOUT_S)]
+    #[arg(long, value_name = "SECONDS", default_value_t = detach::DEFAULT_TIMEOUT_S,
+        requires = "detach")]
     pub(crate) timeout: u64,
     /// Use mutual TLS with the certificates in the folder `certs` beside compose.yaml
     #[arg(long)]
@@ -67,7 +72,7 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
         return add::run(&arguments, &context, &topology, &folder, selection).await;
     }
     topology.write_if_embedded()?;
-    let plan = topology.plan(&selection, &context.environment)?;
+    let plan = plan(&topology, &selection, &context)?;
     folder.make()?;
     let lock = folder.lock().await?;
     if let Some(number) = arguments.host {
@@ -89,12 +94,21 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
         host: arguments.host,
         folder,
         lock,
-        launch: Launch::new(&topology.folder)?,
+        launch: Launch::new(&topology.home)?,
         palette: context.palette,
         background: arguments.background,
         started,
     };
     supervisor.run(forward(stop_signals()?)).await
+}
+
+/// Returns the plan with the user's settings.
+pub(super) fn plan(topology: &Topology, selection: &Selection, context: &Context) -> Result<Plan> {
+    let mut plan = topology.plan(selection, &context.environment)?;
+    for warning in topology.settings.apply(&mut plan.units, Conflict::Replace)? {
+        eprintln!("ensemble: {warning}");
+    }
+    Ok(plan)
 }
 
 /// Returns the folder with certificates if TLS is enabled.

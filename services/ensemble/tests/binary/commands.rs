@@ -1,5 +1,7 @@
 //! Commands that need no running services.
 
+use std::fs;
+
 use crate::site::Site;
 
 #[test]
@@ -30,13 +32,41 @@ fn usage_errors_exit_with_2() {
 }
 
 #[test]
+fn option_without_effect_is_an_error() {
+    let site = Site::new();
+    for line in [
+        "up nothing --timeout 5",
+        "prove raft --flaw read-locally --for 5s",
+        "prove raft --flaw read-locally --output x",
+        "--file compose.yaml role",
+        "role text-server 127.0.0.1:1 --verbose",
+    ] {
+        site.fail(&line.split(' ').collect::<Vec<_>>(), 2);
+    }
+}
+
+#[test]
+fn certs_keeps_keys_of_the_user() {
+    for file in ["ca.key", "client/tls.key"] {
+        let site = Site::new();
+        fs::create_dir(site.path().join("client")).expect("made");
+        site.write(file, "mine");
+        assert!(site.fail(&["certs", "--out", "."], 1).contains(&format!("{file} exists")));
+        assert_eq!(fs::read_to_string(site.path().join(file)).expect(file), "mine");
+        site.succeed(&["certs", "--out", ".", "--force"]);
+        site.succeed(&["certs", "--out", "."]);
+    }
+}
+
+#[test]
 fn roles_are_listed_and_get_their_own_arguments() {
     let site = Site::new();
     let list = site.succeed(&["role"]);
     for role in ["host", "overlay-leader", "overlay-team-leader", "overlay-worker"] {
         assert!(list.lines().any(|line| line.starts_with(role)), "{list}");
     }
-    assert!(site.succeed(&["role", "overlay-worker", "--help"]).contains("OVERLAY_ID"));
+    let help = site.succeed(&["role", "overlay-worker", "--help"]);
+    assert!(help.contains("Usage: ensemble role overlay-worker [OVERLAY_CONFIG]"), "{help}");
 }
 
 #[test]

@@ -157,7 +157,6 @@ fn assert_has_log(console: &Console) {
 #[test]
 fn console_observes_runs_commands_and_injects_faults() {
     let mut site = Site::new();
-    site.variables.push(("CHASSIS_FAULTS".into(), "on".into()));
     site.up(&[]);
     let console = Console::of(&site);
     console.wait_until_all_serve();
@@ -205,8 +204,10 @@ fn console_rejects_malformed_and_unauthorised_requests() {
     let mut site = Site::new();
     let token = "a secret of the test";
     site.variables.push(("CONSOLE_TOKEN".into(), token.into()));
+    site.variables.push(("CHASSIS_FAULTS".into(), "off".into()));
     site.up(&[]);
     let console = Console::of(&site);
+    assert_eq!([console.get("/health").0, console.get("/nothing").0], [200, 404]);
     let json_body = "content-type: application/json\r\n";
     assert_eq!(console.get("/").0, 200, "the page itself needs no token");
     for path in ["/events", "/history", "/logs?node=overlay/A", "/traces", "/traces.otlp"] {
@@ -266,7 +267,6 @@ fn console_rejects_malformed_and_unauthorised_requests() {
 #[test]
 fn grpc_rejects_requests_of_browsers() {
     let mut site = Site::new();
-    site.variables.push(("CHASSIS_FAULTS".into(), "on".into()));
     site.up(&[]);
     let methods = [
         (site.ports[0], "/ensemble.faults.v1.FaultService/Crash"),

@@ -63,3 +63,21 @@ fn broken_rule_is_explained() {
     let story = String::from_utf8_lossy(&output.stdout);
     assert!(story.contains("Violated: Reads and writes are linearizable"), "{story}");
 }
+
+#[test]
+fn files_of_the_user_in_the_output_folder_are_kept() {
+    let site = Site::empty();
+    fs::create_dir(site.path().join("site")).expect("made");
+    site.write("site/index.html", "mine");
+    let prove = ["prove", "text", "--for", "1s", "--without-faults", "--output", "."];
+    // The second run replaces the results of the first.
+    site.succeed(&prove);
+    site.succeed(&prove);
+    for file in ["history.jsonl", "report.html"] {
+        site.write(file, "mine");
+        assert!(site.fail(&prove, 1).contains(&format!("{file} exists")));
+    }
+    for file in ["site/index.html", "history.jsonl", "report.html"] {
+        assert_eq!(fs::read_to_string(site.path().join(file)).expect(file), "mine");
+    }
+}

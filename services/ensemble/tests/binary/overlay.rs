@@ -16,8 +16,8 @@ fn start() -> Site {
 
 /// The same with processes that stay connected when the machine pauses.
 fn start_patiently() -> Site {
-    let site = Site::new();
-    site.set_beside("OVERLAY_CONFIG: /two_hosts_config.json", "OVERLAY_PATIENCE_MS: '60000'");
+    let mut site = Site::new();
+    site.variables.push(("OVERLAY_PATIENCE_MS".into(), "60000".into()));
     start_in(site)
 }
 

@@ -1,20 +1,20 @@
 //! What scripts rely on in the commands of a system, tested with Raft.
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::process::{Output, Stdio};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::site::{Site, send};
+use crate::site::{Site, eventually, send};
 
 fn start() -> Site {
     start_in(Site::new())
 }
 
 fn start_in(mut site: Site) -> Site {
-    site.variables.push(("CHASSIS_FAULTS".into(), "on".into()));
     site.up(&["raft"]);
     site
 }
@@ -71,10 +71,10 @@ fn ctrl_c_ends_a_watch_with_success() {
 
 #[test]
 fn shell_runs_the_commands_of_the_original_client() {
-    let site = Site::new();
+    let mut site = Site::new();
     // These commands are not repeated when a busy machine delays the heartbeats of the leader.
-    site.set_beside("RAFT_DIRECTORY: /data", "RAFT_ELECTION_LEAST_MS: '4000'");
-    site.set_beside("RAFT_DIRECTORY: /data", "RAFT_ELECTION_MOST_MS: '5000'");
+    site.variables.push(("RAFT_ELECTION_LEAST_MS".into(), "4000".into()));
+    site.variables.push(("RAFT_ELECTION_MOST_MS".into(), "5000".into()));
     let site = start_in(site);
     let leader = site.succeed(&["raft", "leader", "--json"]);
     let leader: Value = serde_json::from_str(&leader).expect("JSON");
@@ -99,6 +99,41 @@ fn shell_runs_the_commands_of_the_original_client() {
     assert!(errors.starts_with("ensemble: not connected; first: connect HOST:PORT\n"), "{errors}");
     assert!(errors.contains("'setval'"), "{errors}");
     assert_eq!(output.status.code(), Some(1), "a command failed");
+}
+
+/// Returns the response to an HTTP request for this path.
+fn get(address: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    write!(stream, "GET {path} HTTP/1.0\r\n\r\n").expect("sent");
+    std::io::read_to_string(stream).expect("a response")
+}
+
+#[test]
+fn node_without_a_leader_is_not_healthy() {
+    let site = start();
+    let address = site.service("raft-1")["address"].as_str().expect("text").to_owned();
+    let has = |path, status: &str| get(&address, path).split(' ').nth(1) == Some(status);
+    eventually("200", || has("/health", "200").then_some(()));
+    for path in ["/", "/healthz", "/health/x", "/no.Such/Method"] {
+        assert!(has(path, "404"), "{path}: {}", get(&address, path));
+    }
+    site.succeed(&["stop", "raft-2", "raft-3", "raft-4", "raft-5"]);
+    eventually("503", || has("/health", "503").then_some(()));
+    site.fail(&["health", "raft-1"], 1);
+}
+
+#[test]
+fn setting_that_running_nodes_lack_is_an_error() {
+    let mut site = Site::new();
+    site.variables.push(("RAFT_STORE_MIB".into(), "7".into()));
+    let mut site = start_in(site);
+    assert!(site.succeed(&["up", "raft"]).contains("already running"));
+    site.variables.push(("RAFT_STORE_MIB".into(), "8".into()));
+    let error = site.fail(&["up", "raft"], 1);
+    assert!(error.contains("raft-1 is running with another value of RAFT_STORE_MIB"), "{error}");
+    site.succeed(&["stop", "raft-1", "raft-2", "raft-3", "raft-4", "raft-5"]);
+    site.succeed(&["up", "raft", "--detach"]);
+    assert!(site.succeed(&["up", "raft"]).contains("already running"));
 }
 
 #[test]

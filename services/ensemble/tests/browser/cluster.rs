@@ -1,6 +1,5 @@
 //! The processes of all systems, and a console that observes them.
 
-use std::fs;
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
@@ -48,11 +47,7 @@ impl Cluster {
     pub(crate) fn start() -> Self {
         let mut site = Site::new();
         // Ids of 64 bits test that the page does not use JavaScript's inexact numbers for them.
-        let compose = site.path().join("compose.yaml");
-        let text = fs::read_to_string(&compose).expect("a file");
-        assert_eq!(text.matches("CHORD_BITS: \"5\"").count(), 1, "CHORD_BITS is set once");
-        fs::write(&compose, text.replace("CHORD_BITS: \"5\"", "CHORD_BITS: \"64\""))
-            .expect("written");
+        site.variables.push(("CHORD_BITS".to_owned(), "64".to_owned()));
         let services = services();
         let ports = free_ports(services.len() + 3);
         let [address, traces] = [0, 1].map(|at| format!("127.0.0.1:{}", ports[at]));
@@ -63,7 +58,6 @@ impl Cluster {
         }
         let spans = format!("http://{traces}");
         site.variables.push(("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT".to_owned(), spans));
-        site.variables.push(("CHASSIS_FAULTS".to_owned(), "on".to_owned()));
         site.up(&["overlay", "raft", "chord"]);
         let console = Console { process: None, address, traces };
         let runtime = Runtime::new().expect("a runtime");

@@ -21,6 +21,7 @@ use crate::commands::Context;
 use crate::commands::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
 use crate::commands::system::terminal::Terminal;
 use crate::control::{self, Request};
+use crate::settings::Conflict;
 use crate::state::{Folder, Phase, State};
 use crate::supervisor::Supervisor;
 use crate::topology::{Selection, Unit};
@@ -51,6 +52,9 @@ pub(super) async fn with_topology<T>(
     let selection = Selection { profiles: vec![system.to_owned()], ..Selection::default() };
     let mut plan = topology.plan(&selection, &context.environment)?;
     plan.units.retain(|unit| is_of_system(unit.role.name, system));
+    for warning in topology.settings.apply(&mut plan.units, Conflict::Reject)? {
+        eprintln!("ensemble: {warning}");
+    }
     let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
     folder.make()?;
     let lock = folder.lock().await?;
@@ -143,7 +147,7 @@ impl Processes {
         let terminal = Arc::new(Terminal::with_timeout(CALL_TIMEOUT, system, context)?);
         ensure!(
             !terminal.nodes(system).is_empty(),
-            "{system} is not running; start it with `CHASSIS_FAULTS=on ensemble up {system}`"
+            "{system} is not running; start it with `ensemble up {system}`"
         );
         Ok(Self { system: system.to_owned(), folder: context.folder()?, terminal, volumes })
     }

@@ -1,0 +1,134 @@
+//! Passes the user's variables on to the roles that have them as settings.
+//!
+//! A setting reaches every role that lists it in its `--help`, whether or not the compose file
+//! mentions it. A setting that cannot take effect is an error.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, Result, bail};
+use chassis::{Common, Role, Settings as _};
+
+use crate::nearest::nearest;
+use crate::topology::Unit;
+
+/// Settings that the supervisor decides, and what to do instead.
+const RESERVED: [(&str, &str); 2] = [
+    ("CHASSIS_TLS_DIR", "each service has its own certificate; use --certs FOLDER"),
+    ("CHASSIS_TIED", "services always end with their supervisor; unset it"),
+];
+
+/// The variables of the user's environment and of `.env`.
+#[derive(Clone, Debug)]
+pub(crate) struct UserSettings {
+    values: BTreeMap<String, String>,
+    /// The variables that the compose file refers to, which means that it decides where they go.
+    interpolated: BTreeSet<String>,
+}
+
+/// What happens to a value that the compose file sets, if the user sets it too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Conflict {
+    /// The user's value replaces it.
+    Replace,
+    /// It is an error, so that a fault test never touches the user's own data and addresses.
+    Reject,
+}
+
+impl UserSettings {
+    /// Later variables replace earlier ones. Empty ones count as unset.
+    pub(crate) fn new(variables: impl Iterator<Item = (String, String)>, compose: &str) -> Self {
+        let name = |rest: &str| {
+            let name = rest.trim_start_matches('{').chars();
+            name.take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect()
+        };
+        Self {
+            values: variables.filter(|(_, value)| !value.is_empty()).collect(),
+            interpolated: compose.split('$').skip(1).map(name).collect(),
+        }
+    }
+
+    /// Adds the settings to the environments of the services, and validates them. Returns a warning
+    /// for each variable that only looks like a setting.
+    pub(crate) fn apply(&self, units: &mut [Unit], conflict: Conflict) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for (name, value) in &self.values {
+            if let Some((_, remedy)) = RESERVED.iter().find(|(reserved, _)| reserved == name) {
+                bail!("{name} cannot be set for a topology: {remedy}");
+            }
+            let is_interpolated = self.interpolated.contains(name);
+            let has_it = |unit: &&mut Unit| {
+                settings(unit.role).any(|setting| setting == *name) && !unit.blank.contains(name)
+            };
+            let receivers: Vec<_> = units.iter_mut().filter(has_it).collect();
+            if receivers.is_empty() && !is_interpolated {
+                warnings.extend(unknown(name, units)?);
+                continue;
+            }
+            if !is_interpolated {
+                check_replaceable(name, &receivers, conflict)?;
+            }
+            for unit in receivers {
+                if !(is_interpolated && unit.environment.contains_key(name)) {
+                    unit.environment.insert(name.clone(), value.clone());
+                }
+                unit.user_settings.push(name.clone());
+            }
+        }
+        for unit in units {
+            let variables = unit.environment.clone().into_iter().collect();
+            let service = || format!("service {}", unit.service);
+            unit.address = unit.role.check(&variables).with_context(service)?;
+            unit.other_addresses = (unit.role.other_addresses)(&variables).with_context(service)?;
+            if unit.address.ip().is_loopback() {
+                unit.environment.entry("CHASSIS_FAULTS".to_owned()).or_insert("on".to_owned());
+            }
+        }
+        Ok(warnings)
+    }
+}
+
+/// Returns the names of all settings of a role.
+fn settings(role: &Role) -> impl Iterator<Item = String> {
+    [role.variables, (Common::PREFIX, Common::VARIABLES)].into_iter().flat_map(|(prefix, all)| {
+        all.iter().map(move |variable| format!("{prefix}{}", variable.field.to_uppercase()))
+    })
+}
+
+/// Fails if one value cannot stand for the values that the compose file gives these services.
+fn check_replaceable(name: &str, units: &[&mut Unit], conflict: Conflict) -> Result<()> {
+    let mut set = units.iter().filter_map(|unit| Some((unit, unit.environment.get(name)?)));
+    let Some((first, value)) = set.next() else { return Ok(()) };
+    if let Some((second, _)) = set.find(|(_, other)| *other != value) {
+        bail!(
+            "{name} is set, but {} and {} each need their own value; unset it, and change the \
+             compose file or start one process with `ensemble role {}`",
+            first.service,
+            second.service,
+            first.role.name
+        );
+    }
+    if conflict == Conflict::Reject {
+        bail!("{name} is set, but the test chooses it for its own processes; unset it");
+    }
+    Ok(())
+}
+
+/// Judges a variable that no service has. A misspelled setting is an error. Another variable with
+/// the prefix of a role is only a warning, because it may be meant for another program.
+fn unknown(name: &str, units: &[Unit]) -> Result<Option<String>> {
+    let mut warning = None;
+    for role in units.iter().map(|unit| unit.role) {
+        let prefixes = [role.variables.0, Common::PREFIX];
+        let Some(prefix) = prefixes.into_iter().find(|prefix| name.starts_with(prefix)) else {
+            continue;
+        };
+        let known: Vec<_> = settings(role).collect();
+        let known: Vec<_> = known.iter().filter_map(|known| known.strip_prefix(prefix)).collect();
+        if let Some(meant) = nearest(&name[prefix.len()..], &known) {
+            bail!("{name} is not a setting: did you mean {prefix}{meant}?");
+        }
+        let help = format!("ensemble role {} --help", role.name);
+        warning = Some(format!("{name} is not a setting, and has no effect; see `{help}`"));
+    }
+    Ok(warning)
+}
