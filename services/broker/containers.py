@@ -51,7 +51,8 @@ def lab_is_served(ports: list[int]) -> None:
             with contextlib.suppress(zmq.Again):
                 while True:
                     received.append(answers.recv_string())
-            return "gcd for 12 18 is 6" in received and "gcd 12 18" in received
+            expect("gcd 12 18" not in received, "the line is echoed")
+            return "gcd for 12 18 is 6" in received
 
         until("the answer of a worker of the lab", answered)
 

@@ -7,7 +7,9 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::PANEL;
-use crate::zmtp::Connection;
+use crate::client::Client;
+use crate::lab::Question;
+use crate::worker::{GCD, IS_PRIME, Skill};
 
 /// The commands of the broker.
 pub static COMMANDS: Commands = Commands::of::<Broker>();
@@ -18,7 +20,11 @@ pub static COMMANDS: Commands = Commands::of::<Broker>();
     name = "broker",
     after_help = "Examples:
   ensemble broker isprime 15492781 15492810
-  ensemble broker gcd 12 18"
+  ensemble broker gcd 12 18
+  ensemble broker --endpoints 127.0.0.1:5555,127.0.0.1:5556 gcd 12 18
+
+--endpoints takes the service port, or client_inputs and client_outputs of any server of the lab.
+client_outputs is the port after client_inputs unless it is given."
 )]
 enum Broker {
     /// Find out which numbers are prime
@@ -48,27 +54,45 @@ impl Run for Broker {
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let lines = match self {
             Self::Isprime { numbers } => {
-                numbers.iter().map(|number| format!("isprime {number}")).collect()
+                numbers.iter().map(|number| line(&IS_PRIME, number)).collect::<Result<_, _>>()?
             }
-            Self::Gcd { a, b } => vec![format!("gcd {a} {b}")],
-            Self::Ask { request } => vec![request.join(" ")],
+            Self::Gcd { a, b } => vec![line(&GCD, &format!("{a} {b}"))?],
+            Self::Ask { request } => vec![request.join(" ").into()],
             Self::Check(check) => return check.run(session, &PANEL).await,
         };
-        let address = session.other_address("broker", "service_port").await?;
-        let mut broker = Connection::open(&address, "REQ").await?;
+        let mut client = connect(session).await?;
         for line in lines {
-            // An empty frame separates a request from the addresses before it.
-            broker.send(&[Bytes::new()], line.as_bytes()).await?;
-            let answer = timeout(session.deadline(), broker.receive()).await;
-            let answer = answer.map_err(|_| {
-                Failure::new(format!("{line}: no answer in time")).remedy("is a worker running?")
+            let request = String::from_utf8_lossy(&line).into_owned();
+            let frames = timeout(session.deadline(), client.ask(line)).await.map_err(|_| {
+                Failure::new(format!("{request:.80}: no answer within {:?}", session.deadline()))
+                    .remedy("start a worker for it, or raise --timeout")
             })??;
-            let answer = String::from_utf8_lossy(answer.last().expect("a message has a frame"));
-            if let Some(reason) = answer.strip_prefix("error: ") {
-                return Err(Failure::new(reason));
-            }
-            session.answer(&answer, json!({ "request": line, "answer": answer })).await;
+            let answer = String::from_utf8_lossy(&frames.join(&b'\n')).into_owned();
+            session.answer(&answer, json!({ "request": request, "answer": answer })).await;
         }
         Ok(())
     }
+}
+
+/// Builds a request of the lab. It is checked here, because the lab's workers ignore a malformed
+/// line, and a simple server then waits for ever.
+fn line(skill: &Skill, numbers: &str) -> Result<Bytes, Failure> {
+    let question = Question::of_request(&[format!("{} {numbers}", skill.kind).into()]);
+    Ok(question.ok_or_else(|| Failure::new(skill.remedy()))?.frames().remove(0))
+}
+
+async fn connect(session: &Session) -> Result<Client, Failure> {
+    // A node that the user named with `--endpoints` has its address as its id.
+    let named = session.nodes("broker").into_iter().filter(|node| node.id == node.address);
+    let mut addresses: Vec<_> = named.map(|node| node.address).collect();
+    if addresses.is_empty() {
+        addresses.push(session.other_address("broker", "service_port").await?);
+    }
+    let reason = match timeout(session.deadline(), Client::connect(&addresses)).await {
+        Ok(Ok(client)) => return Ok(client),
+        Ok(Err(error)) => format!("{error:#}"),
+        Err(_) => format!("{}: no ZeroMQ handshake in time", addresses.join(", ")),
+    };
+    let remedy = "use the broker's service port (5559) or the lab's client_inputs (5555)";
+    Err(Failure::new(reason).remedy(remedy).unreachable())
 }

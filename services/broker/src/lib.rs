@@ -2,8 +2,11 @@
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `queue.rs` | which worker does which request, and what happens when it dies; without any I/O |
-//! | `server.rs` | the five sockets of the broker |
+//! | `queue.rs` | which worker does which request, and what happens when it fails; without any I/O |
+//! | `router.rs` | the five sockets of the broker, and where each message goes |
+//! | `lab.rs`, `topics.rs` | how the lab's answers find their requests, and subscriptions |
+//! | `server.rs`, `outbox.rs` | the connections, and what waits for a slow peer |
+//! | `client.rs` | a client of the service port or of the lab's sockets |
 //! | `worker.rs` | a worker, and what it computes |
 //! | `zmtp.rs` | the wire protocol of ZeroMQ |
 //! | `role.rs` | the processes `broker`, `broker-prime` and `broker-gcd`, and their settings |
@@ -12,16 +15,22 @@
 //! | `workload.rs` | what `ensemble prove broker` does, and the rules that it can break |
 
 mod checks;
+mod client;
 mod commands;
+mod lab;
+mod outbox;
 mod queue;
 mod role;
+mod router;
 mod server;
+mod topics;
 mod worker;
 mod workload;
 mod zmtp;
 
 use command::Panel;
 
+pub use self::client::Client;
 pub use self::commands::COMMANDS;
 pub use self::role::{BROKER, GCD, PRIME, ROLES};
 pub use self::workload::WORKLOAD;

@@ -1,19 +1,25 @@
 //! The roles `broker`, `broker-prime` and `broker-gcd`.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
+use anyhow::ensure;
+use chassis::channel::is_address;
 use chassis::{Chassis, Environment, Role, Services, Settings as _, Start};
 use tokio::task::JoinSet;
 
-use crate::server::{Broker, Port};
-use crate::worker::{self, Skill, Worker};
+use crate::queue::Limits;
+use crate::router::Port;
+use crate::server::Broker;
+use crate::worker::{self, Server, Skill, Worker};
+use crate::zmtp::MESSAGE_LIMIT;
 
 chassis::settings! {
     /// The settings of the broker.
     struct Settings from "BROKER_" {
         /// Clients of the original lab send lines to this port.
         client_inputs: u16 = "5555",
-        /// All clients of the lab receive all lines and answers from this port.
+        /// All clients of the lab receive all answers from this port.
         client_outputs: u16 = "5556",
         /// Workers of the lab receive lines from this port.
         worker_inputs: u16 = "5557",
@@ -27,14 +33,27 @@ chassis::settings! {
         host: String = "127.0.0.1",
         /// Its name in the console.
         id: String = "broker",
+        /// The most bytes of a request or a reply; a frame counts as at least 32.
+        max_message_bytes: usize = "16777216",
+        /// The most bytes of all unanswered requests, and of the unread messages of one peer. When
+        /// unset, 128 MiB or eight of the longest messages, whichever is more.
+        max_queue_bytes: Option<usize> = "",
+        /// A request without an answer fails after this time, in milliseconds.
+        request_timeout_ms: u32 = "30000",
+        /// When a worker spends this long on one request, idle workers get its requests too, in
+        /// milliseconds. Set it above your longest job, so that no job runs twice without need.
+        stall_timeout_ms: u32 = "3000",
     }
 }
 
 chassis::settings! {
     /// The settings of a worker.
     struct WorkerSettings from "BROKER_" {
-        /// The service port of the broker, as `host:port`.
+        /// The service port of the broker, as `host:port` or a port of this machine.
         address: String = "127.0.0.1:5559",
+        /// Makes it a worker of the lab: this is the server's `worker_outputs`, and BROKER_ADDRESS
+        /// is its `worker_inputs`.
+        outputs_address: Option<String> = "",
         /// The port for health, metrics and observers; 50134 or 50135 when unset.
         side_port: Option<u16> = "",
         /// The address or name of this machine that the side port belongs to.
@@ -57,6 +76,7 @@ pub static BROKER: Role = Role {
     ],
     address: |environment| {
         let settings: Settings = environment.read()?;
+        settings.limits()?;
         resolve(&settings.host, settings.side_port)
     },
     other_addresses: |environment| {
@@ -96,7 +116,7 @@ const fn worker(
         name,
         about,
         variables: (WorkerSettings::PREFIX, WorkerSettings::VARIABLES),
-        arguments: &["BROKER_ADDRESS"],
+        arguments: &["BROKER_ADDRESS", "BROKER_OUTPUTS_ADDRESS"],
         address,
         other_addresses: |_| Ok(Vec::new()),
         start,
@@ -113,6 +133,49 @@ impl Settings {
             (Port::Service, self.service_port),
         ]
     }
+
+    fn limits(&self) -> anyhow::Result<Limits> {
+        let message = self.max_message_bytes;
+        ensure!(
+            (100..=MESSAGE_LIMIT).contains(&message),
+            "BROKER_MAX_MESSAGE_BYTES={message}: use 100 to {MESSAGE_LIMIT}"
+        );
+        let queue = self.max_queue_bytes.unwrap_or(message.saturating_mul(8).max(128 << 20));
+        let min = (2 * message).max(64 << 10);
+        ensure!(
+            queue >= min,
+            "BROKER_MAX_QUEUE_BYTES={queue}: use at least {min}; it must hold two messages of \
+             BROKER_MAX_MESSAGE_BYTES"
+        );
+        let timeout = |name: &str, ms: u32| {
+            ensure!(ms >= 100, "BROKER_{name}_TIMEOUT_MS={ms}: use at least 100");
+            Ok(Duration::from_millis(ms.into()))
+        };
+        Ok(Limits {
+            max_message_bytes: message,
+            max_queue_bytes: queue,
+            request_timeout: timeout("REQUEST", self.request_timeout_ms)?,
+            stall_timeout: timeout("STALL", self.stall_timeout_ms)?,
+        })
+    }
+}
+
+impl WorkerSettings {
+    fn server(&self) -> anyhow::Result<Server> {
+        let complete = |name: &str, given: &str| {
+            let is_port = given.parse::<u16>().is_ok();
+            let address = if is_port { format!("127.0.0.1:{given}") } else { given.to_owned() };
+            ensure!(is_address(&address), "{name}={given}: use HOST:PORT or PORT");
+            Ok(address)
+        };
+        let inputs = complete("BROKER_ADDRESS", &self.address)?;
+        Ok(match &self.outputs_address {
+            Some(given) => {
+                Server::Lab { inputs, outputs: complete("BROKER_OUTPUTS_ADDRESS", given)? }
+            }
+            None => Server::Service(inputs),
+        })
+    }
 }
 
 fn resolve(host: &str, port: u16) -> anyhow::Result<SocketAddr> {
@@ -121,21 +184,22 @@ fn resolve(host: &str, port: u16) -> anyhow::Result<SocketAddr> {
 
 fn worker_address(environment: &Environment, side_port: u16) -> anyhow::Result<SocketAddr> {
     let settings: WorkerSettings = environment.read()?;
+    settings.server()?;
     resolve(&settings.host, settings.side_port.unwrap_or(side_port))
 }
 
 async fn broker(chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
     let (events, shutdown) = (chassis.events.clone(), chassis.shutdown.clone());
-    let broker = Broker::new(settings.service_port, events, shutdown);
+    let broker = Broker::new(settings.service_port, settings.limits()?, events, shutdown);
     let mut tasks = JoinSet::new();
     for (port, number) in settings.ports() {
         let (address, broker) = (resolve(&settings.host, number)?, broker.clone());
         let serve = move |stream, _| broker.clone().serve(port, stream);
         tasks.spawn(chassis.listen_tcp(address, serve).await?);
     }
-    let expiring = broker.clone();
-    tasks.spawn(async move { expiring.expire_requests().await });
+    let timers = broker.clone();
+    tasks.spawn(async move { timers.run_timers().await });
     let work = async {
         while let Some(ended) = tasks.join_next().await {
             ended??;
@@ -151,7 +215,7 @@ async fn work(chassis: Chassis, name: &str, skill: &'static Skill) -> anyhow::Re
     let (worker, shutdown) = (Worker::new(skill), chassis.shutdown.clone());
     let observed = worker.clone();
     let work = async {
-        worker.run(&settings.address, shutdown).await;
+        worker.run(&settings.server()?, shutdown).await;
         Ok(())
     };
     let id = settings.id.as_deref().unwrap_or(name);

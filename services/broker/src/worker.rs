@@ -1,19 +1,21 @@
 //! The workers: each connects to the broker and answers requests of one kind.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use chassis::Shutdown;
 use num_bigint::BigInt;
 use num_integer::Integer as _;
 use num_prime::PrimalityTestConfig;
 use serde::Serialize;
 
-use crate::zmtp::Connection;
+use crate::zmtp::{Connection, error_of, split_envelope};
 
 /// The most digits of a number, so that no answer takes long.
-const DIGITS_LIMIT: usize = 1000;
+pub(crate) const DIGITS_LIMIT: usize = 1000;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
@@ -48,7 +50,7 @@ pub(crate) static GCD: Skill = Skill {
 };
 
 fn numbers<const N: usize>(text: &str) -> Option<[BigInt; N]> {
-    let words = text.split_whitespace().map(|word| match word.len() {
+    let words = text.split_whitespace().take(N + 1).map(|word| match word.len() {
         0..=DIGITS_LIMIT => word.parse().ok(),
         _ => None,
     });
@@ -63,10 +65,22 @@ impl Skill {
             return self.kind.to_owned();
         }
         let rest = line.strip_prefix(self.kind).unwrap_or_default();
-        (self.answer)(rest).unwrap_or_else(|| {
-            format!("error: send `{}` with whole numbers of at most 1,000 digits", self.usage)
-        })
+        (self.answer)(rest).unwrap_or_else(|| format!("error: {}", self.remedy()))
     }
+
+    /// Says what a request must look like.
+    pub(crate) fn remedy(&self) -> String {
+        format!("send `{}` with whole numbers of at most 1,000 digits", self.usage)
+    }
+}
+
+/// Where a worker connects.
+#[derive(Debug)]
+pub(crate) enum Server {
+    /// The service port of our broker.
+    Service(String),
+    /// The sockets `worker_inputs` and `worker_outputs` of any server of the lab.
+    Lab { inputs: String, outputs: String },
 }
 
 /// What observers see.
@@ -98,23 +112,20 @@ impl Worker {
         change(&mut self.view.lock().expect("no holder panics"));
     }
 
-    /// Answers the requests of the broker at this address until shutdown. Connects again when the
-    /// connection is lost.
-    pub(crate) async fn run(&self, broker: &str, mut shutdown: Shutdown) {
+    /// Answers the requests of a server until shutdown. Connects again when the connection is lost.
+    pub(crate) async fn run(&self, server: &Server, mut shutdown: Shutdown) {
         let working = async {
             let mut pause = FIRST_PAUSE;
             loop {
-                let reason = match Connection::open(broker, "REP").await {
-                    Ok(connection) => {
-                        pause = FIRST_PAUSE;
-                        self.change(|view| view.is_connected = true);
-                        let ended = self.answer_all(connection).await;
-                        self.change(|view| view.is_connected = false);
-                        ended
-                    }
-                    Err(reason) => Err(reason),
+                let Err(reason) = match server {
+                    Server::Service(address) => self.serve(address).await,
+                    Server::Lab { inputs, outputs } => self.serve_lab(inputs, outputs).await,
                 };
-                tracing::warn!(broker, ?reason, "no connection to the broker: trying again");
+                if self.view().is_connected {
+                    pause = FIRST_PAUSE;
+                }
+                self.change(|view| view.is_connected = false);
+                tracing::warn!(?server, %reason, "no connection to the broker: trying again");
                 tokio::time::sleep(pause).await;
                 pause = (2 * pause).min(LONGEST_PAUSE);
             }
@@ -125,17 +136,46 @@ impl Worker {
         }
     }
 
-    async fn answer_all(&self, mut broker: Connection) -> io::Result<()> {
+    async fn serve(&self, address: &str) -> io::Result<Infallible> {
+        let mut broker = Connection::open(address, "REP").await?;
+        self.change(|view| view.is_connected = true);
         loop {
-            let mut frames = broker.receive().await?;
-            let line = frames.pop().expect("a message has a frame");
-            let skill = self.skill;
-            // On another thread, so that the health of this process can be checked meanwhile.
-            let answering =
-                tokio::task::spawn_blocking(move || skill.answer(&String::from_utf8_lossy(&line)));
-            broker.send(&frames, answering.await?.as_bytes()).await?;
-            self.change(|view| view.answered += 1);
+            let (envelope, request) = split_envelope(broker.receive().await?, false);
+            broker.send(&envelope, &self.answer(request).await?).await?;
         }
+    }
+
+    async fn serve_lab(&self, inputs: &str, outputs: &str) -> io::Result<Infallible> {
+        let mut outputs = Connection::open(outputs, "PUB").await?;
+        let mut inputs = Connection::open(inputs, "SUB").await?;
+        inputs.subscribe(self.skill.kind).await?;
+        self.change(|view| view.is_connected = true);
+        loop {
+            let request = tokio::select! {
+                request = inputs.receive() => request?,
+                // Only subscriptions arrive here, and the error when the connection ends.
+                subscription = outputs.receive() => subscription.map(|_| Vec::new())?,
+            };
+            if request.is_empty() {
+                continue;
+            }
+            let answer = self.answer(request).await?;
+            // The workers of the lab ignore malformed lines.
+            if error_of(&answer).is_none() {
+                outputs.send(&[], &answer).await?;
+            }
+        }
+    }
+
+    /// Answers a request, whose frames are words of one line.
+    async fn answer(&self, request: Vec<Bytes>) -> io::Result<[Bytes; 1]> {
+        let (skill, line) = (self.skill, request.join(&b' '));
+        // On another thread, so that the health of this process can be checked meanwhile.
+        let answering =
+            tokio::task::spawn_blocking(move || skill.answer(&String::from_utf8_lossy(&line)));
+        let answer = answering.await?;
+        self.change(|view| view.answered += 1);
+        Ok([answer.into()])
     }
 }
 

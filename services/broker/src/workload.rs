@@ -89,7 +89,7 @@ async fn ask_all(
     calls: &mut BTreeMap<Bytes, (String, CallInProgress)>,
 ) -> io::Result<()> {
     for (id, (line, _)) in &*calls {
-        broker.send(&[id.clone(), Bytes::new()], line.as_bytes()).await?;
+        broker.send(&[id.clone(), Bytes::new()], &[line.clone().into()]).await?;
     }
     while !calls.is_empty() {
         let frames = broker.receive().await?;

@@ -2,31 +2,32 @@
 //!
 //! The broker speaks it itself, because strangers reach its ports. The crate `zeromq` accepts
 //! frames of any length, so that nine bytes can exhaust the memory of a process. It also waits for
-//! slow readers, and cannot be given a connection that something else has checked. Here every
-//! message, every queue and every wait has a limit.
+//! slow readers, and cannot be given a connection that something else has checked. Here a message
+//! that is too long is skipped without being stored.
 
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::Notify;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 
-/// The most bytes of a message, with the headers of its frames.
-pub(crate) const MESSAGE_LIMIT: usize = 4096;
-/// The most bytes that wait for a peer that reads slowly.
-const OUTBOX_LIMIT: usize = 1 << 20;
-/// A peer must introduce itself, and read what is sent to it, within this time.
-const DEADLINE: Duration = Duration::from_secs(10);
-/// The time between two heartbeats.
+/// The highest limit that a broker can have for a message, in bytes.
+pub(crate) const MESSAGE_LIMIT: usize = 1 << 30;
+/// The bytes that a message may have beyond its limit, for the addresses before its body.
+const ENVELOPE_BYTES: usize = 4096;
+/// The most bytes of a command.
+const COMMAND_LIMIT: usize = 64 << 10;
+/// A frame counts as at least this many bytes, because even an empty one needs memory.
+const MIN_FRAME_BYTES: usize = size_of::<Bytes>();
+/// A peer must introduce itself within this time.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A client sends a heartbeat after this silence.
 const HEARTBEAT: Duration = Duration::from_secs(2);
-/// A peer that answers heartbeats is dead after this silence.
-const SILENCE_LIMIT: Duration = Duration::from_secs(10);
+/// A client gives up on a server after so many heartbeats without a sign of life.
+const HEARTBEATS_LIMIT: u32 = 5;
 
 const MORE: u8 = 1;
 const LONG: u8 = 2;
@@ -38,6 +39,8 @@ const SOCKET_TYPE: &[u8] = b"Socket-Type";
 pub(crate) enum Received {
     /// The frames of a message.
     Message(Vec<Bytes>),
+    /// The first frames of a message that is too long.
+    Truncated(Vec<Bytes>),
     /// The first command: the type of the peer's socket, such as `REQ`.
     Ready(Bytes),
     /// A heartbeat. The answer contains the same bytes.
@@ -46,58 +49,109 @@ pub(crate) enum Received {
     Other,
 }
 
+/// The size of a message, as its limit counts it.
+pub(crate) fn size(frames: &[Bytes]) -> usize {
+    frames.iter().map(|frame| frame.len().max(MIN_FRAME_BYTES)).sum()
+}
+
+/// Splits a request or a reply into its envelope, which ends with the first empty frame, and its
+/// body. A DEALER may send a body alone. Only the body of a truncated message can have no frame.
+pub(crate) fn split_envelope(
+    mut frames: Vec<Bytes>,
+    is_truncated: bool,
+) -> (Vec<Bytes>, Vec<Bytes>) {
+    let candidates = if is_truncated { &frames[..] } else { &frames[..frames.len() - 1] };
+    let end = candidates.iter().position(Bytes::is_empty).map_or(0, |delimiter| delimiter + 1);
+    let body = frames.split_off(end);
+    (frames, body)
+}
+
+/// The reason, if this body is an error of the broker or of a worker.
+pub(crate) fn error_of(body: &[Bytes]) -> Option<&str> {
+    let [text] = body else { return None };
+    str::from_utf8(text.strip_prefix(b"error: ")?).ok()
+}
+
 /// Splits received bytes into messages and commands.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Decoder {
     /// The most bytes of a message.
     limit: usize,
-    /// The frames of an incomplete message.
+    /// The complete frames of an incomplete message.
     frames: Vec<Bytes>,
+    /// The size of that message so far, with skipped frames.
     size: usize,
+    partial: Option<PartialFrame>,
+}
+
+#[derive(Debug)]
+struct PartialFrame {
+    flags: u8,
+    missing: usize,
+    /// `None` if the frame is skipped. It grows as bytes arrive, because a header can lie.
+    body: Option<Vec<u8>>,
 }
 
 impl Decoder {
-    fn new(limit: usize) -> Self {
-        Self { limit, frames: Vec::new(), size: 0 }
-    }
-
     /// Takes the next message or command from the input, if it is complete.
     fn next(&mut self, input: &mut BytesMut) -> io::Result<Option<Received>> {
         loop {
-            let header = match input.first() {
-                Some(flags) if flags & LONG != 0 => 9,
-                _ => 2,
-            };
-            let Some((flags, length)) = input.get(..header).and_then(<[u8]>::split_first) else {
-                return Ok(None);
-            };
-            let flags = *flags;
-            let length = length.iter().fold(0, |sum: u64, &byte| (sum << 8) | u64::from(byte));
-            // Checked before anything is allocated for the frame.
-            let size = usize::try_from(length).unwrap_or(usize::MAX).saturating_add(header);
-            if self.size.saturating_add(size) > self.limit {
-                return Err(violation("a message is too long"));
+            if self.partial.is_none() {
+                self.partial = self.header(input)?;
             }
-            if input.len() < size {
+            let Some(mut frame) = self.partial.take() else { return Ok(None) };
+            let arrived = frame.missing.min(input.len());
+            if let Some(body) = &mut frame.body {
+                body.extend_from_slice(&input[..arrived]);
+            }
+            input.advance(arrived);
+            frame.missing -= arrived;
+            if frame.missing > 0 {
+                self.partial = Some(frame);
                 return Ok(None);
             }
-            input.advance(header);
-            let frame = input.split_to(size - header).freeze();
-            if flags & COMMAND != 0 {
-                return command(frame).map(Some);
+            let body = frame.body.map(|body| Bytes::from(body.into_boxed_slice()));
+            if frame.flags & COMMAND != 0 {
+                return command(body.unwrap_or_default()).map(Some);
             }
-            self.frames.push(frame);
-            self.size += size;
-            if flags & MORE == 0 {
-                self.size = 0;
-                return Ok(Some(Received::Message(std::mem::take(&mut self.frames))));
+            self.frames.extend(body);
+            if frame.flags & MORE == 0 {
+                let frames = std::mem::take(&mut self.frames);
+                return Ok(Some(match std::mem::take(&mut self.size) <= self.limit {
+                    true => Received::Message(frames),
+                    false => Received::Truncated(frames),
+                }));
             }
         }
     }
+
+    /// Takes the header of a frame from the input, if it is complete.
+    fn header(&mut self, input: &mut BytesMut) -> io::Result<Option<PartialFrame>> {
+        let header = match input.first() {
+            Some(flags) if flags & LONG != 0 => 9,
+            _ => 2,
+        };
+        let Some((&flags, length)) = input.get(..header).and_then(<[u8]>::split_first) else {
+            return Ok(None);
+        };
+        let length = length.iter().fold(0, |sum: u64, &byte| (sum << 8) | u64::from(byte));
+        let length = usize::try_from(length).unwrap_or(usize::MAX);
+        input.advance(header);
+        let is_command = flags & COMMAND != 0;
+        if is_command && length > COMMAND_LIMIT {
+            return Err(violation("a command is too long"));
+        }
+        if !is_command {
+            self.size = self.size.saturating_add(length.max(MIN_FRAME_BYTES));
+        }
+        let body = (is_command || self.size <= self.limit).then(Vec::new);
+        Ok(Some(PartialFrame { flags, missing: length, body }))
+    }
 }
 
-fn violation(what: &'static str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, what)
+/// The error for a peer that breaks a rule.
+pub(crate) fn violation(what: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, what.into())
 }
 
 /// Takes a string that begins with its length in `N` bytes.
@@ -121,8 +175,8 @@ fn command(mut body: Bytes) -> io::Result<Received> {
             }
             Ok(Received::Ready(socket))
         }
-        // Two bytes say how long the peer waits for an answer.
-        b"PING" if body.len() >= 2 => Ok(Received::Ping(body.slice(2..))),
+        // Two bytes say how long the peer waits for an answer. At most 16 more follow.
+        b"PING" if body.len() >= 2 => Ok(Received::Ping(body.slice(2..body.len().min(18)))),
         // Older peers send subscriptions as messages that begin with 1 or 0.
         b"SUBSCRIBE" => Ok(Received::Message(vec![[&[1], &*body].concat().into()])),
         b"CANCEL" => Ok(Received::Message(vec![[&[0], &*body].concat().into()])),
@@ -141,9 +195,26 @@ fn write_frame(output: &mut Vec<u8>, flags: u8, body: &[u8]) {
     output.extend(body);
 }
 
-fn write_message(output: &mut Vec<u8>, frames: &[impl AsRef<[u8]>], last: &[u8]) {
-    frames.iter().for_each(|frame| write_frame(output, MORE, frame.as_ref()));
-    write_frame(output, 0, last);
+/// Encodes a message.
+pub(crate) fn encode(envelope: &[Bytes], body: &[Bytes]) -> Bytes {
+    let (frames, count) = (envelope.iter().chain(body), envelope.len() + body.len());
+    let mut output = Vec::with_capacity(frames.clone().map(|frame| frame.len() + 9).sum());
+    for (position, frame) in (1..).zip(frames) {
+        write_frame(&mut output, if position < count { MORE } else { 0 }, frame);
+    }
+    output.into()
+}
+
+/// Encodes the answer to a heartbeat.
+pub(crate) fn pong(context: &[u8]) -> Bytes {
+    let mut output = Vec::new();
+    write_command(&mut output, "PONG", context);
+    output.into()
+}
+
+/// The frame that subscribes to a topic.
+pub(crate) fn subscription(topic: &str) -> Bytes {
+    [&[1], topic.as_bytes()].concat().into()
 }
 
 fn write_command(output: &mut Vec<u8>, name: &str, body: &[u8]) {
@@ -176,9 +247,9 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Whether it answers requests.
-    pub(crate) fn is_worker(&self) -> bool {
-        self.socket == "REP"
+    /// Whether its socket has this type.
+    pub(crate) fn is(&self, socket: &str) -> bool {
+        self.socket == socket
     }
 }
 
@@ -188,7 +259,6 @@ pub(crate) struct Input {
     stream: OwnedReadHalf,
     bytes: BytesMut,
     decoder: Decoder,
-    has_heartbeats: bool,
 }
 
 impl Input {
@@ -200,10 +270,11 @@ impl Input {
     ) -> io::Result<(Peer, Self, OwnedWriteHalf)> {
         stream.set_nodelay(true)?;
         let (stream, mut output) = stream.into_split();
-        let (bytes, decoder) = (BytesMut::new(), Decoder::new(limit));
-        let mut input = Self { stream, bytes, decoder, has_heartbeats: false };
+        let mut input = Self { stream, bytes: BytesMut::new(), decoder: Decoder::default() };
         output.write_all(greeting).await?;
-        Ok((input.introduction().await?, input, output))
+        let peer = input.introduction().await?;
+        input.decoder.limit = limit + ENVELOPE_BYTES;
+        Ok((peer, input, output))
     }
 
     /// Waits for the next message or command.
@@ -212,48 +283,50 @@ impl Input {
             if let Some(received) = self.decoder.next(&mut self.bytes)? {
                 return Ok(received);
             }
-            match self.has_heartbeats {
-                true => timeout(SILENCE_LIMIT, self.read()).await??,
-                false => self.read().await?,
-            }
+            self.read().await?;
         }
     }
 
     async fn read(&mut self) -> io::Result<()> {
-        self.bytes.reserve(MESSAGE_LIMIT);
+        // Only a peer with long frames gets a large buffer.
+        let missing = self.decoder.partial.as_ref().map_or(0, |frame| frame.missing);
+        self.bytes.reserve(missing.clamp(4 << 10, 64 << 10));
         match self.stream.read_buf(&mut self.bytes).await? {
-            0 => Err(ErrorKind::UnexpectedEof.into()),
+            0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the peer closed the connection")),
             _ => Ok(()),
         }
     }
 
     /// Waits for the greeting and the introduction of the peer.
     async fn introduction(&mut self) -> io::Result<Peer> {
+        let foreign = || violation("the peer does not speak ZeroMQ (ZMTP 3 without encryption)");
         while self.bytes.len() < greeting().len() {
             self.read().await?;
+            if self.bytes[0] != 0xff {
+                return Err(foreign());
+            }
         }
         let theirs = self.bytes.split_to(greeting().len());
-        if (theirs[0], theirs[9]) != (0xff, 0x7f) || theirs[10] < 3 || theirs[12..17] != *b"NULL\0"
-        {
-            return Err(violation("the peer does not speak ZMTP 3 without encryption"));
+        if theirs[9] != 0x7f || theirs[10] < 3 || theirs[12..17] != *b"NULL\0" {
+            return Err(foreign());
         }
-        let has_heartbeats = theirs[10..12] >= [3, 1][..];
         let Received::Ready(socket) = self.receive().await? else {
-            return Err(violation("the peer does not introduce itself"));
+            return Err(violation("the peer rejects this type of socket"));
         };
-        self.has_heartbeats = has_heartbeats;
-        Ok(Peer { socket, has_heartbeats })
+        Ok(Peer { socket, has_heartbeats: theirs[10..12] >= [3, 1][..] })
     }
 }
 
 /// Introduces a server to a client that has connected. `socket` returns the type of our socket for
-/// that of the client, or `None` if the client is wrong here.
+/// that of the client, or `None` if the client is wrong here. Longer messages than about `limit`
+/// bytes are truncated.
 pub(crate) async fn accept(
     stream: TcpStream,
+    limit: usize,
     socket: impl Fn(&[u8]) -> Option<&'static str>,
 ) -> io::Result<(Peer, Input, OwnedWriteHalf)> {
     let accepting = async {
-        let (peer, input, mut output) = Input::open(stream, MESSAGE_LIMIT, &greeting()).await?;
+        let (peer, input, mut output) = Input::open(stream, limit, &greeting()).await?;
         let socket = socket(&peer.socket);
         let mut answer = Vec::new();
         match socket {
@@ -264,77 +337,17 @@ pub(crate) async fn accept(
         socket.ok_or_else(|| violation("the peer has a wrong type of socket"))?;
         Ok((peer, input, output))
     };
-    timeout(DEADLINE, accepting).await?
+    timeout(HANDSHAKE_TIMEOUT, accepting).await?
 }
 
-/// What waits to be sent to a peer. Clones share it.
-#[derive(Clone, Debug)]
-pub(crate) struct Outbox(Arc<(Mutex<Option<Vec<u8>>>, Notify)>);
-
-impl Default for Outbox {
-    fn default() -> Self {
-        Self(Arc::new((Mutex::new(Some(Vec::new())), Notify::new())))
-    }
-}
-
-impl Outbox {
-    /// Adds a message: some frames, and a last one.
-    pub(crate) fn send(&self, frames: &[impl AsRef<[u8]>], last: &[u8]) {
-        self.add(|bytes| write_message(bytes, frames, last));
-    }
-
-    /// Answers a heartbeat.
-    pub(crate) fn pong(&self, context: &[u8]) {
-        self.add(|bytes| write_command(bytes, "PONG", context));
-    }
-
-    /// Drops everything when the peer reads too slowly. `write_to` then ends.
-    fn add(&self, write: impl FnOnce(&mut Vec<u8>)) {
-        let (bytes, notify) = &*self.0;
-        let mut bytes = bytes.lock().expect("no holder panics");
-        if let Some(waiting) = &mut *bytes {
-            write(waiting);
-            if waiting.len() > OUTBOX_LIMIT {
-                *bytes = None;
-            }
-        }
-        notify.notify_one();
-    }
-
-    /// Writes messages and heartbeats until the peer is lost or reads too slowly.
-    pub(crate) async fn write_to(
-        &self,
-        mut stream: OwnedWriteHalf,
-        peer: &Peer,
-    ) -> io::Result<Infallible> {
-        let (waiting, notify) = &*self.0;
-        let mut heartbeat = interval(HEARTBEAT);
-        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut bytes = Vec::new();
-        loop {
-            tokio::select! {
-                () = notify.notified() => (),
-                // Two bytes ask the peer to answer in time, without a limit of its own.
-                _ = heartbeat.tick(), if peer.has_heartbeats => {
-                    write_command(&mut bytes, "PING", &[0, 0]);
-                }
-            }
-            match &mut *waiting.lock().expect("no holder panics") {
-                Some(waiting) if bytes.is_empty() => std::mem::swap(waiting, &mut bytes),
-                Some(waiting) => bytes.append(waiting),
-                None => return Err(violation("the peer reads too slowly")),
-            }
-            timeout(DEADLINE, stream.write_all(&bytes)).await??;
-            bytes.clear();
-        }
-    }
-}
-
-/// A connection to a broker.
+/// A connection to a server.
 #[derive(Debug)]
 pub(crate) struct Connection {
+    pub(crate) peer: Peer,
     input: Input,
     output: OwnedWriteHalf,
+    /// A message that arrived during [`Connection::subscribe`].
+    early: Option<Vec<Bytes>>,
 }
 
 impl Connection {
@@ -344,36 +357,72 @@ impl Connection {
             let stream = TcpStream::connect(address).await?;
             let mut introduction = greeting().to_vec();
             write_ready(&mut introduction, socket);
-            // The broker adds the frames of one peer to the text of another.
-            let limit = 2 * MESSAGE_LIMIT;
-            let (_, input, output) = Input::open(stream, limit, &introduction).await?;
-            Ok(Self { input, output })
+            let (peer, input, output) = Input::open(stream, MESSAGE_LIMIT, &introduction).await?;
+            let fits = match socket {
+                "REQ" => peer.is("ROUTER") || peer.is("REP"),
+                "SUB" => peer.is("PUB") || peer.is("XPUB"),
+                "PUB" => peer.is("SUB") || peer.is("XSUB"),
+                _ => true,
+            };
+            if !fits {
+                let theirs = String::from_utf8_lossy(&peer.socket);
+                return Err(violation(format!("a {theirs} socket does not serve {socket}")));
+            }
+            Ok(Self { peer, input, output, early: None })
         };
-        timeout(DEADLINE, opening).await?
+        timeout(HANDSHAKE_TIMEOUT, opening).await?
     }
 
-    /// Waits for the next message. Answers heartbeats meanwhile.
+    /// Subscribes to a topic, and waits until the server has read the subscription, because a
+    /// publisher drops what it sends before.
+    pub(crate) async fn subscribe(&mut self, topic: &str) -> io::Result<()> {
+        self.send(&[], &[subscription(topic)]).await?;
+        if self.peer.has_heartbeats {
+            self.ping().await?;
+            self.early = self.next().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the next message. Sends and answers heartbeats meanwhile.
     pub(crate) async fn receive(&mut self) -> io::Result<Vec<Bytes>> {
         loop {
-            match self.input.receive().await? {
-                Received::Message(frames) => return Ok(frames),
-                Received::Ping(context) => {
-                    self.write(|bytes| write_command(bytes, "PONG", &context)).await?;
-                }
-                Received::Ready(_) | Received::Other => (),
+            if let Some(frames) = self.early.take() {
+                return Ok(frames);
+            }
+            self.early = self.next().await?;
+        }
+    }
+
+    /// Waits for the next message, or returns `None` for a command.
+    async fn next(&mut self) -> io::Result<Option<Vec<Bytes>>> {
+        let mut heartbeats = 0;
+        loop {
+            match self.input.decoder.next(&mut self.input.bytes)? {
+                Some(Received::Message(frames)) => return Ok(Some(frames)),
+                Some(Received::Truncated(_)) => return Err(violation("a message is too long")),
+                Some(Received::Ping(context)) => self.output.write_all(&pong(&context)).await?,
+                Some(Received::Ready(_) | Received::Other) => return Ok(None),
+                None => match timeout(HEARTBEAT, self.input.read()).await {
+                    Ok(read) => heartbeats = read.map(|()| 0)?,
+                    Err(_) if !self.peer.has_heartbeats => (),
+                    Err(silence) if heartbeats == HEARTBEATS_LIMIT => return Err(silence.into()),
+                    Err(_) => heartbeats += self.ping().await.map(|()| 1)?,
+                },
             }
         }
     }
 
-    /// Sends a message: some frames, and a last one.
-    pub(crate) async fn send(&mut self, frames: &[Bytes], last: &[u8]) -> io::Result<()> {
-        self.write(|bytes| write_message(bytes, frames, last)).await
+    async fn ping(&mut self) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        // Two zeros: the server need not expect further heartbeats.
+        write_command(&mut bytes, "PING", &[0, 0]);
+        self.output.write_all(&bytes).await
     }
 
-    async fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        write(&mut bytes);
-        timeout(DEADLINE, self.output.write_all(&bytes)).await?
+    /// Sends a message. Waits while the server applies backpressure.
+    pub(crate) async fn send(&mut self, envelope: &[Bytes], body: &[Bytes]) -> io::Result<()> {
+        self.output.write_all(&encode(envelope, body)).await
     }
 }
 
@@ -381,38 +430,44 @@ impl Connection {
 mod tests {
     use super::*;
 
+    const LIMIT: usize = 1000;
+
+    /// Decodes byte by byte, as a slow network delivers them.
+    fn decode_all(bytes: &[u8]) -> io::Result<Vec<Received>> {
+        let mut decoder = Decoder { limit: LIMIT, ..Decoder::default() };
+        let (mut input, mut received) = (BytesMut::new(), Vec::new());
+        for byte in bytes {
+            input.extend([byte]);
+            received.extend(decoder.next(&mut input)?);
+        }
+        Ok(received)
+    }
+
     fn decode(bytes: &[u8]) -> io::Result<Option<Received>> {
-        Decoder::new(MESSAGE_LIMIT).next(&mut BytesMut::from(bytes))
+        Ok(decode_all(bytes)?.pop())
     }
 
     #[test]
     fn messages_are_decoded_as_they_were_written() {
-        let long = vec![7; 300];
-        let mut bytes = Vec::new();
-        write_message(&mut bytes, &[&b"id"[..], b""], &long);
-        write_message(&mut bytes, &[[]; 0], b"next");
-        let (mut decoder, mut input) = (Decoder::new(MESSAGE_LIMIT), BytesMut::new());
-        let mut received = Vec::new();
-        // Byte by byte, as a slow network delivers them.
-        for byte in bytes {
-            input.extend([byte]);
-            received.extend(decoder.next(&mut input).expect("well formed"));
-        }
-        let frames = |frames: &[&[u8]]| {
-            Received::Message(frames.iter().map(|frame| Bytes::copy_from_slice(frame)).collect())
-        };
-        assert_eq!(received, [frames(&[b"id", b"", &long]), frames(&[b"next"])]);
+        let first = vec!["id".into(), Bytes::new(), vec![7; 300].into(), Bytes::new()];
+        let bytes = [encode(&first[..2], &first[2..]), encode(&[], &["next".into()])].concat();
+        let expected = [Received::Message(first), Received::Message(vec!["next".into()])];
+        assert_eq!(decode_all(&bytes).unwrap(), expected);
     }
 
     #[test]
-    fn long_messages_are_rejected_by_their_header() {
-        let header = |length: u64| [&[LONG][..], &length.to_be_bytes()].concat();
-        assert!(decode(&header(MESSAGE_LIMIT as u64 - 9)).expect("allowed").is_none());
-        for length in [MESSAGE_LIMIT as u64 - 8, u64::MAX / 2, u64::MAX] {
-            assert_eq!(decode(&header(length)).unwrap_err().kind(), ErrorKind::InvalidData);
-        }
+    fn long_message_is_truncated_and_the_next_one_is_intact() {
+        let envelope = vec!["id".into(), Bytes::new()];
+        let long = encode(&envelope, &[vec![7; LIMIT].into(), "tail".into()]);
+        let bytes = [long, encode(&[], &["next".into()])].concat();
+        let expected = [Received::Truncated(envelope), Received::Message(vec!["next".into()])];
+        assert_eq!(decode_all(&bytes).unwrap(), expected);
         // Empty frames count too.
-        assert!(decode(&[MORE, 0].repeat(MESSAGE_LIMIT)).is_err());
+        let empty = decode(&encode(&[], &vec![Bytes::new(); LIMIT])).unwrap();
+        assert!(matches!(empty, Some(Received::Truncated(_))));
+        let header = |flags: u8| [&[flags][..], &u64::MAX.to_be_bytes()].concat();
+        assert_eq!(decode(&header(LONG)).unwrap(), None);
+        assert!(decode(&header(LONG | COMMAND)).is_err());
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! Real processes on loopback. Clients and workers use the crate `zeromq`, which is not ours;
 //! `containers.py` uses libzmq.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use bytes::Bytes;
+use chassis::channel::Connector;
 use rustix::process::Signal;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
@@ -11,7 +13,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use zeromq::{PubSocket, RepSocket, ReqSocket, Socket, SocketRecv, SocketSend, SubSocket};
+use zeromq::{
+    PubSocket, RepSocket, ReqSocket, Socket, SocketRecv, SocketSend, SubSocket, ZmqMessage,
+};
 
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -28,7 +32,7 @@ const SERVICE: usize = 4;
 
 struct Broker {
     addresses: [String; 6],
-    _process: Process,
+    process: Process,
 }
 
 fn port_of(address: &str) -> String {
@@ -38,13 +42,18 @@ fn port_of(address: &str) -> String {
 impl Broker {
     /// Starts a broker, and waits until it listens.
     async fn start() -> Self {
+        Self::with(&[]).await
+    }
+
+    async fn with(settings: &[(&'static str, &str)]) -> Self {
         let addresses = PORTS.map(|_| free_address());
         let mut variables = vec![("CHASSIS_CONNECTIONS", "6000".to_owned())];
+        variables.extend(settings.iter().map(|&(name, value)| (name, value.to_owned())));
         variables.extend(PORTS.into_iter().zip(addresses.iter().map(|address| port_of(address))));
         let process = Process::start(env!("CARGO_BIN_EXE_broker"), variables);
         // It opens the side port last.
         until(&process, async || TcpStream::connect(&addresses[5]).await.ok()).await;
-        Self { addresses, _process: process }
+        Self { addresses, process }
     }
 
     fn start_prime(&self) -> Process {
@@ -53,6 +62,59 @@ impl Broker {
             ("BROKER_SIDE_PORT", port_of(&free_address())),
         ];
         Process::start(env!("CARGO_BIN_EXE_broker-prime"), variables)
+    }
+
+    /// Starts a worker on the lab's sockets.
+    fn start_lab_gcd(&self) -> Process {
+        let variables = [
+            ("BROKER_ADDRESS", port_of(&self.addresses[2])),
+            ("BROKER_OUTPUTS_ADDRESS", port_of(&self.addresses[3])),
+            ("BROKER_SIDE_PORT", port_of(&free_address())),
+        ];
+        Process::start(env!("CARGO_BIN_EXE_broker-gcd"), variables)
+    }
+
+    async fn view(&self) -> serde_json::Value {
+        let view = command::watch::view(Connector::new(None), self.addresses[5].clone(), DEADLINE);
+        view.await.expect("a view")
+    }
+
+    /// Connects a worker for this kind to the service port.
+    async fn worker(&self, kind: &str) -> RepSocket {
+        let mut worker = self.connect(SERVICE, RepSocket::new()).await;
+        assert_eq!(receive(&mut worker).await, "");
+        worker.send(kind.into()).await.expect("sent");
+        worker
+    }
+
+    /// Connects a client of the lab, and waits until its subscription has taken effect.
+    async fn lab_client(&self) -> (ReqSocket, SubSocket) {
+        let mut inputs = self.connect(0, ReqSocket::new()).await;
+        let mut outputs = self.connect(1, SubSocket::new()).await;
+        outputs.subscribe("").await.expect("subscribed");
+        until(&self.process, async || {
+            ask(&mut inputs, "hello").await;
+            timeout(Duration::from_millis(100), outputs.recv()).await.ok()
+        })
+        .await
+        .expect("the line, because no worker receives it");
+        ask(&mut inputs, "last").await;
+        while receive(&mut outputs).await != "last" {}
+        (inputs, outputs)
+    }
+
+    /// Connects a publisher to `worker_outputs`, and waits until this subscriber hears it.
+    async fn publisher(&self, subscriber: &mut SubSocket) -> PubSocket {
+        let mut publisher = self.connect(3, PubSocket::new()).await;
+        until(&self.process, async || {
+            publisher.send("hello".into()).await.expect("sent");
+            timeout(Duration::from_millis(100), subscriber.recv()).await.ok()
+        })
+        .await
+        .expect("a message");
+        publisher.send("last".into()).await.expect("sent");
+        while receive(subscriber).await != "last" {}
+        publisher
     }
 
     /// Connects a socket to one of the ports.
@@ -76,46 +138,126 @@ async fn ask(client: &mut ReqSocket, line: &str) -> String {
     receive(client).await
 }
 
-/// Sends a line as a client of the lab, until all these texts are published. A subscription takes
-/// effect some time after it was made.
-async fn publish(broker: &Broker, line: &str, expected: &[&str]) {
-    let mut inputs = broker.connect(0, ReqSocket::new()).await;
-    let mut outputs = broker.connect(1, SubSocket::new()).await;
-    outputs.subscribe("").await.expect("subscribed");
-    let (started, mut published) = (Instant::now(), Vec::new());
-    while !expected.iter().all(|text| published.iter().any(|it| it == text)) {
-        assert!(started.elapsed() < DEADLINE, "{published:?}");
+async fn receive_frames(socket: &mut impl SocketRecv) -> Vec<Bytes> {
+    timeout(DEADLINE, socket.recv()).await.expect("in time").expect("a message").into_vec()
+}
+
+async fn send_frames(socket: &mut impl SocketSend, frames: &[Bytes]) {
+    socket.send(ZmqMessage::try_from(frames.to_vec()).expect("a frame")).await.expect("sent");
+}
+
+#[tokio::test]
+async fn lab_client_reads_one_message_for_each_line() {
+    let broker = Broker::start().await;
+    let (mut inputs, mut outputs) = broker.lab_client().await;
+    let missing = "error: no worker for gcd is connected; start one";
+    assert_eq!(ask(&mut inputs, "gcd 12 18").await, missing);
+    assert_eq!(receive(&mut outputs).await, missing);
+
+    let _workers = [broker.start_prime(), broker.start_lab_gcd(), broker.start_lab_gcd()];
+    let mut client = broker.client().await;
+    assert_eq!(ask(&mut client, "isprime 2").await, "2 is prime");
+    // The service port reaches the lab's workers, and their answer is not published.
+    assert_eq!(ask(&mut client, "gcd 4 6").await, "gcd for 4 6 is 2");
+    for (line, answer) in [
+        ("gcd 12 18", "gcd for 12 18 is 6"),
+        ("isprime 7", "7 is prime"),
+        ("gcd 12 18", "gcd for 12 18 is 6"),
+        ("good morning", "good morning"),
+        ("gcd 7 14", "gcd for 7 14 is 7"),
+    ] {
         assert_eq!(ask(&mut inputs, line).await, "ok");
-        while let Ok(message) = timeout(Duration::from_millis(100), outputs.recv()).await {
-            published.push(String::try_from(message.expect("a message")).expect("text"));
-        }
+        assert_eq!(receive(&mut outputs).await, answer);
     }
 }
 
 #[tokio::test]
-async fn clients_and_workers_of_the_lab_are_served() {
+async fn every_frame_is_forwarded() {
     let broker = Broker::start().await;
-    let mut inputs = broker.connect(2, SubSocket::new()).await;
-    let mut outputs = broker.connect(3, PubSocket::new()).await;
-    inputs.subscribe("gcd").await.expect("subscribed");
-    let worker = tokio::spawn(async move {
-        loop {
-            assert_eq!(receive(&mut inputs).await, "gcd 12 18");
-            outputs.send("gcd for 12 18 is 6".into()).await.expect("sent");
-        }
-    });
-    publish(&broker, "gcd 12 18", &["gcd 12 18", "gcd for 12 18 is 6"]).await;
-    let _prime = broker.start_prime();
-    publish(&broker, "isprime 7", &["isprime 7", "7 is prime"]).await;
-    assert!(!worker.is_finished(), "it received another line");
+    let request = ["store key".into(), Bytes::new(), vec![1; 300_000].into()];
+    let reply = ["header".into(), vec![2; 300_000].into(), Bytes::new()];
+    let (mut worker, mut client) = (broker.worker("store").await, broker.client().await);
+    send_frames(&mut client, &request).await;
+    assert_eq!(receive_frames(&mut worker).await, request);
+    send_frames(&mut worker, &reply).await;
+    assert_eq!(receive_frames(&mut client).await, reply);
+
+    let (mut inputs, mut outputs) = broker.lab_client().await;
+    send_frames(&mut inputs, &request).await;
+    assert_eq!(receive_frames(&mut worker).await, request);
+    send_frames(&mut worker, &reply).await;
+    assert_eq!(receive_frames(&mut outputs).await, reply);
+    let mut publisher = broker.publisher(&mut outputs).await;
+    let message = ["topic".into(), Bytes::new(), "body".into()];
+    send_frames(&mut publisher, &message).await;
+    assert_eq!(receive_frames(&mut outputs).await, message);
+}
+
+#[tokio::test]
+async fn long_request_or_reply_is_an_error_that_names_the_setting() {
+    let broker = Broker::with(&[("BROKER_MAX_MESSAGE_BYTES", "5000")]).await;
+    let (mut worker, mut client) = (broker.worker("x").await, broker.client().await);
+    let (mut inputs, mut outputs) = broker.lab_client().await;
+    let text = |length: usize| format!("{:length$}", "x");
+    let error = |what| format!("error: the {what} is longer than BROKER_MAX_MESSAGE_BYTES=5000");
+    for length in [5001, 60_000] {
+        assert!(ask(&mut client, &text(length)).await.starts_with(&error("request")));
+        assert!(ask(&mut inputs, &text(length)).await.starts_with(&error("request")));
+        assert!(receive(&mut outputs).await.starts_with(&error("request")));
+        client.send(text(5000).into()).await.expect("sent");
+        assert_eq!(receive(&mut worker).await, text(5000));
+        worker.send(text(length).into()).await.expect("sent");
+        assert!(receive(&mut client).await.starts_with(&error("reply")));
+    }
+    assert_eq!(broker.view().await["retried"], 0);
+}
+
+#[tokio::test]
+async fn subscriber_that_does_not_read_stays_connected_and_its_losses_are_counted() {
+    const LENGTH: usize = 30_000;
+    let limits = [("BROKER_MAX_MESSAGE_BYTES", "32000"), ("BROKER_MAX_QUEUE_BYTES", "2000000")];
+    let broker = Broker::with(&limits).await;
+    let mut slow = TcpStream::connect(&broker.addresses[1]).await.expect("it listens");
+    // It subscribes to `x`. The answer to its heartbeat shows that the broker has read that.
+    let hello = [&introduction("SUB")[..], b"\0\x02\x01x", b"\x04\x07\x04PING\0\0"];
+    slow.write_all(&hello.concat()).await.expect("sent");
+    let mut received = Vec::new();
+    while !received.ends_with(b"PONG") {
+        received.push(slow.read_u8().await.expect("a byte"));
+    }
+    let (mut inputs, mut healthy) = broker.lab_client().await;
+    let (line, mut sent) = ("x".repeat(LENGTH), 0);
+    while sent % 50 != 0 || broker.view().await["dropped"] == 0 {
+        assert!(sent < 5000, "nothing is dropped");
+        ask(&mut inputs, &line).await;
+        assert_eq!(receive(&mut healthy).await, line);
+        sent += 1;
+    }
+    let dropped = broker.view().await["dropped"].as_u64().expect("a number") as usize;
+    // Each message has a header of nine bytes.
+    let mut kept = vec![0; (sent - dropped) * (9 + LENGTH)];
+    timeout(DEADLINE, slow.read_exact(&mut kept)).await.expect("in time").expect("all others");
+    ask(&mut inputs, "x!").await;
+    let mut next = [0; 4];
+    timeout(DEADLINE, slow.read_exact(&mut next)).await.expect("in time").expect("the next");
+    assert_eq!(&next, b"\0\x02x!");
+    until(&broker.process, async || broker.process.log().contains("dropping").then_some(())).await;
+}
+
+#[tokio::test]
+async fn stopping_broker_answers_open_requests() {
+    let broker = Broker::start().await;
+    let (mut worker, mut client) = (broker.worker("job").await, broker.client().await);
+    client.send("job".into()).await.expect("sent");
+    receive(&mut worker).await;
+    broker.process.signal(Signal::TERM);
+    assert_eq!(receive(&mut client).await, "error: the broker is shutting down; retry later");
 }
 
 #[tokio::test]
 async fn requests_of_a_dead_or_frozen_worker_are_done_by_another() {
-    let broker = Broker::start().await;
-    let mut worker = broker.connect(SERVICE, RepSocket::new()).await;
-    assert_eq!(receive(&mut worker).await, "");
-    worker.send("isprime".into()).await.expect("sent");
+    let broker = Broker::with(&[("BROKER_STALL_TIMEOUT_MS", "200")]).await;
+    let mut worker = broker.worker("isprime").await;
     let mut client = broker.client().await;
     client.send("isprime 7".into()).await.expect("sent");
     assert_eq!(receive(&mut worker).await, "isprime 7");
@@ -124,17 +266,17 @@ async fn requests_of_a_dead_or_frozen_worker_are_done_by_another() {
     assert_eq!(receive(&mut client).await, "7 is prime");
     first.signal(Signal::STOP);
     let _second = broker.start_prime();
-    // The broker gives both to the first worker, until it misses the heartbeats.
     assert_eq!(ask(&mut client, "isprime 8").await, "8 is not prime");
     assert_eq!(ask(&mut client, "isprime 11").await, "11 is prime");
 }
 
 /// The greeting and introduction of a client, as the specification has them.
-fn introduction() -> Vec<u8> {
+fn introduction(socket: &str) -> Vec<u8> {
     let mut greeting = vec![0; 64];
     (greeting[0], greeting[9], greeting[10]) = (0xff, 0x7f, 3);
     greeting[12..16].copy_from_slice(b"NULL");
-    greeting.extend(b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03REQ");
+    greeting.extend(b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03");
+    greeting.extend(socket.as_bytes());
     greeting
 }
 
@@ -145,9 +287,10 @@ async fn hostile_and_vanishing_clients_do_not_stop_the_broker() {
     // A frame of 2^62 bytes, before and after the introduction.
     let huge = b"\x02\x40\0\0\0\0\0\0\0";
     for address in &broker.addresses[..5] {
-        for hello in [&introduction()[..64], &introduction()] {
+        for hello in [&introduction("REQ")[..64], &introduction("REQ")] {
             let mut stream = TcpStream::connect(address).await.expect("it listens");
             stream.write_all(&[hello, huge].concat()).await.expect("sent");
+            let _ = stream.shutdown().await;
             let closing = timeout(DEADLINE, stream.read_to_end(&mut Vec::new())).await;
             // Closed in order, or reset.
             let _ = closing.expect("the broker closes the connection");
@@ -188,6 +331,21 @@ async fn commands_answer_in_the_words_of_the_lab() {
     assert_eq!(shell.succeed("isprime 7 -8").await.text, "7 is prime\n-8 is not prime\n");
     let usage = "send `isprime N` with whole numbers of at most 1,000 digits";
     assert_eq!(shell.fail("isprime seven", 1).await, usage);
+    let _gcd = broker.start_lab_gcd();
+    assert_eq!(shell.succeed("gcd 12 18").await.text, "gcd for 12 18 is 6\n");
     let checked = shell.succeed("check --during 0.5").await;
     assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+}
+
+#[tokio::test]
+async fn client_uses_the_service_port_or_the_sockets_of_the_lab() {
+    let broker = Broker::start().await;
+    let _prime = broker.start_prime();
+    for addresses in [&broker.addresses[SERVICE..=SERVICE], &broker.addresses[..2]] {
+        let mut client = broker::Client::connect(addresses).await.expect("connected");
+        let answer = timeout(DEADLINE, client.ask("isprime 07".into())).await.expect("in time");
+        assert_eq!(answer.expect("an answer"), ["7 is prime"]);
+    }
+    let wrong = broker::Client::connect(&broker.addresses[2..3]).await.expect_err("for workers");
+    assert!(wrong.to_string().ends_with("rejects this type of socket"), "{wrong}");
 }

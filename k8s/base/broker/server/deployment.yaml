@@ -39,4 +39,5 @@ spec:
               cpu: 50m
               memory: 32Mi
             limits:
-              memory: 256Mi
+              # A full queue and several slow subscribers, at 128 MiB each.
+              memory: 1Gi

@@ -33,4 +33,4 @@ spec:
               cpu: 50m
               memory: 16Mi
             limits:
-              memory: 64Mi
+              memory: 128Mi

@@ -9,7 +9,7 @@ use prove::{Flaw, Run, converse, cut};
 use rand::Rng as _;
 
 use super::{answer, line, request};
-use crate::queue::{Caller, Effect, Queue};
+use crate::queue::{Caller, Effect, Limits, Queue};
 
 pub(super) static FLAWS: &[Flaw] = &[
     Flaw {
@@ -38,11 +38,11 @@ enum Rule {
 
 /// Runs a broker with two workers of each kind, which follows all rules but one.
 fn run(seed: u64, broken: Option<Rule>) -> Run {
-    let (mut queue, mut out) = (Queue::default(), Vec::new());
+    let (mut queue, now) = (Queue::new(Limits::SIMULATED), Duration::ZERO);
     let mut kinds = BTreeMap::new();
     for (worker, kind) in (0..).zip(["isprime", "isprime", "gcd", "gcd"]) {
         kinds.insert(worker, Bytes::from(kind));
-        queue.join(worker, kind.into(), &mut out);
+        queue.join(now, worker, kind.into());
     }
     // The answer of a lost connection, by the worker that connects again.
     let mut late = BTreeMap::<_, Bytes>::new();
@@ -52,38 +52,38 @@ fn run(seed: u64, broken: Option<Rule>) -> Run {
             let is_cut = broken == Some(Rule::WaitForWholeRequests);
             let line = if is_cut { cut(random, line(input)) } else { line(input) };
             let line = Bytes::copy_from_slice(line.as_bytes());
-            queue.request(Duration::ZERO, Caller::Client(caller, Vec::new()), line, &mut out);
+            queue.request(now, Caller { peer: caller, envelope: None }, vec![line]);
         }
         let mut answers = vec![None; inputs.len()];
         let mut effects = VecDeque::new();
-        effects.extend(out.drain(..));
+        effects.extend(queue.effects.drain(..));
         while let Some(effect) = effects.pop_front() {
             match effect {
                 Effect::Assign(worker, request, line) => {
-                    let text = Bytes::from(answer(&String::from_utf8_lossy(&line)));
+                    let text = Bytes::from(answer(&String::from_utf8_lossy(&line[0])));
                     let Some(kind) = kinds.get(&worker).cloned() else { continue };
                     if random.random_bool(0.1) {
-                        queue.leave(worker, &mut out);
+                        queue.leave(now, worker);
                         kinds.remove(&worker);
                         let next = worker + 4;
                         kinds.insert(next, kind.clone());
                         late.insert(next, text);
-                        queue.join(next, kind, &mut out);
+                        queue.join(now, next, kind);
                     } else {
                         let late = late.remove(&worker);
                         let late = late.filter(|_| broken == Some(Rule::IgnoreLateAnswers));
-                        queue.answer(worker, request, late.unwrap_or(text), &mut out);
+                        queue.answer(now, worker, request, Ok(vec![late.unwrap_or(text)]));
                     }
                 }
-                Effect::Answer(Caller::Client(client, _), text) => {
-                    let text = String::from_utf8_lossy(&text).into_owned();
+                Effect::Answer(Caller { peer: client, .. }, text) => {
+                    let text = String::from_utf8_lossy(&text[0]).into_owned();
                     if !text.starts_with("error: ") {
                         answers[client as usize].get_or_insert(text.into());
                     }
                 }
-                Effect::Answer(Caller::Everyone, _) => (),
+                Effect::Fail(..) => (),
             }
-            effects.extend(out.drain(..));
+            effects.extend(queue.effects.drain(..));
         }
         answers
     })
