@@ -1,10 +1,10 @@
 //! Linux and macOS.
 
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions, Permissions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt as _;
 pub use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
 use std::process::{Command, ExitStatus};
@@ -147,6 +147,26 @@ pub fn replace_file(from: &Path, to: &Path) -> io::Result<()> {
 /// Opens no link, and does not wait for a pipe.
 pub fn refuse_links(options: &mut OpenOptions) -> &mut OpenOptions {
     options.custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32)
+}
+
+/// The nine permission bits of a file, without setuid, setgid and the sticky bit.
+pub fn file_mode(file: &Metadata) -> u32 {
+    file.mode() & 0o777
+}
+
+/// Sets the nine permission bits of a file, and ignores all other bits of `mode`.
+pub fn set_file_mode(file: &File, mode: u32) -> io::Result<()> {
+    file.set_permissions(Permissions::from_mode(mode & 0o777))
+}
+
+/// A value that differs between two files, and after a write that restores the modification time.
+pub fn change_stamp(file: &Metadata) -> impl Eq + use<> {
+    (file.ino(), file.ctime(), file.ctime_nsec())
+}
+
+/// The bytes that a file takes on the disk. Holes take none.
+pub fn disk_usage(file: &Metadata) -> u64 {
+    file.blocks() * 512
 }
 
 /// Reads from a file into several buffers, and returns the number of bytes.

@@ -176,6 +176,26 @@ pub fn refuse_links(options: &mut OpenOptions) -> &mut OpenOptions {
     options.custom_flags(FILE_FLAG_OPEN_REPARSE_POINT)
 }
 
+/// The permission bits that such a file would usually have on Linux.
+pub fn file_mode(file: &Metadata) -> u32 {
+    if file.is_dir() { 0o755 } else { 0o644 }
+}
+
+/// Changes nothing: here a file has the permissions of its folder.
+pub fn set_file_mode(_: &File, _: u32) -> io::Result<()> {
+    Ok(())
+}
+
+/// A value that differs between two files. It misses a write that restores the modification time.
+pub fn change_stamp(file: &Metadata) -> impl Eq + use<> {
+    (file.created().ok(), file.modified().ok())
+}
+
+/// The bytes that a file takes on the disk.
+pub fn disk_usage(file: &Metadata) -> u64 {
+    file.len()
+}
+
 /// Reads from a file into several buffers, and returns the number of bytes.
 pub fn read_vectored_at(
     file: &File,
