@@ -263,7 +263,6 @@ services:
       CONSOLE_TOKEN: ${CONSOLE_TOKEN:-}
       # For the commands of the page.
       TASKS_TOKEN: ${TASKS_TOKEN:-ensemble-tasks}
-      TRANSFER_KEY: ${TRANSFER_KEY:-}
       # Another collector that receives all spans.
       CONSOLE_FORWARD: ${CONSOLE_FORWARD:-${OTEL_EXPORTER_OTLP_ENDPOINT:-}}
       # Stopped nodes are retried in the background and hidden until they answer.

@@ -51,12 +51,6 @@ spec:
                   name: tasks
                   key: token
                   optional: true
-            - name: TRANSFER_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: transfer
-                  key: key
-                  optional: true
             # The name of a headless Service stands for all pods of a system. Missing systems are
             # retried in the background.
             - name: CONSOLE_NODES
