@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -15,7 +15,8 @@ use http::uri::Authority;
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 use tonic::transport::channel::ResponseFuture;
@@ -30,6 +31,8 @@ use crate::telemetry::span;
 const WINDOW: u32 = 1 << 20;
 /// Timeout of one connection attempt of a lazy channel.
 const LAZY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an address of a name may be silent before the next one is tried too.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(150);
 /// The beginning of a status message that generated clients create when the channel is not ready.
 /// Such a status has no source.
 const NOT_READY: &str = "Service was not ready";
@@ -43,12 +46,19 @@ pub struct Connector {
     tls: Option<Tls>,
     /// The host name that each `ip:port` was resolved from.
     names: Arc<Mutex<BTreeMap<String, String>>>,
+    /// Which address of a name is tried first.
+    first_address: usize,
 }
 
 impl Connector {
     /// Uses mutual TLS if there are certificates.
     pub fn new(tls: Option<Tls>) -> Self {
-        Self { tls, names: Arc::default() }
+        Self { tls, names: Arc::default(), first_address: 0 }
+    }
+
+    /// Begins with another address of a name, because the wrong node may answer at the first one.
+    pub(crate) fn starting_at(&self, first_address: usize) -> Self {
+        Self { first_address, ..self.clone() }
     }
 
     /// Expects a certificate for the host `name` at this `ip:port` from now on. Certificates do not
@@ -259,7 +269,7 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
             let port = uri.port_u16().unwrap_or(80);
-            let stream = connect_tcp(host, port).await?;
+            let stream = connect_tcp(host, port, connector.first_address).await?;
             let Some(tls) = &connector.tls else { return Ok(boxed(stream)) };
             let address = uri.authority().map_or("", Authority::as_str);
             let name = connector.names.lock().expect("no holder panics").get(address).cloned();
@@ -268,7 +278,7 @@ impl Service<Uri> for Connector {
             match TlsConnector::from(tls.client()).connect(name, stream).await {
                 Ok(stream) => Ok(boxed(stream)),
                 Err(error) if tls.optional && lacks_tls(&error) => {
-                    Ok(boxed(connect_tcp(host, port).await?))
+                    Ok(boxed(connect_tcp(host, port, connector.first_address).await?))
                 }
                 Err(error) => Err(error),
             }
@@ -276,10 +286,36 @@ impl Service<Uri> for Connector {
     }
 }
 
-async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect((host, port)).await?;
+/// Resolves the name for each connection, because its addresses may change.
+async fn connect_tcp(host: &str, port: u16, first_address: usize) -> io::Result<TcpStream> {
+    let mut addresses = lookup_host((host, port)).await?.collect::<Vec<_>>();
+    let first = first_address.checked_rem(addresses.len()).unwrap_or(0);
+    addresses.rotate_left(first);
+    let stream = connect_any(addresses).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
+}
+
+/// Returns the first connection that succeeds. The attempts overlap, so that a silent address does
+/// not use up the deadline (Happy Eyeballs, RFC 8305).
+async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let (mut addresses, mut attempts) = (addresses.into_iter(), JoinSet::new());
+    let mut error = io::Error::other("the name has no address");
+    loop {
+        if let Some(address) = addresses.next() {
+            attempts.spawn(TcpStream::connect(address));
+        }
+        tokio::select! {
+            ended = attempts.join_next() => match ended {
+                Some(ended) => match ended? {
+                    Ok(stream) => return Ok(stream),
+                    Err(failure) => error = failure,
+                },
+                None => return Err(error),
+            },
+            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if addresses.len() > 0 => (),
+        }
+    }
 }
 
 fn boxed(stream: impl Stream + 'static) -> TokioIo<Box<dyn Stream>> {
@@ -298,6 +334,24 @@ fn lacks_tls(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn silent_address_does_not_hide_the_next_one() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        // A listener ignores connections once its backlog is full.
+        let (silent, mut backlog) = (socket.listen(1).unwrap(), Vec::new());
+        let silent = silent.local_addr().unwrap();
+        let connect = || tokio::time::timeout(NEXT_ADDRESS_DELAY, TcpStream::connect(silent));
+        while let Ok(Ok(stream)) = connect().await {
+            backlog.push(stream);
+        }
+        let open = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = open.local_addr().unwrap();
+        let connecting = connect_any(vec![silent, ([127, 0, 0, 1], 1).into(), open]);
+        let stream = tokio::time::timeout(Duration::from_secs(30), connecting).await.unwrap();
+        assert_eq!(stream.unwrap().peer_addr().unwrap(), open);
+    }
 
     #[test]
     fn only_loopback_hosts_are_accepted() {

@@ -8,6 +8,7 @@ mod callers;
 mod calls;
 pub mod channel;
 pub mod client;
+pub mod course;
 mod drive;
 mod faults;
 pub mod health;

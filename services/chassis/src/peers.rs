@@ -8,8 +8,10 @@
 //!   stops, the messages on their way are lost, and the protocol receives [`Input::Unreachable`].
 //! - A node that is not reachable is tried again with a growing pause, but only while there are
 //!   messages for it.
-//! - A node of another system, version or cluster is rejected, and so is one whose id or name
-//!   belongs to another node. [`Hooks`] can check more.
+//! - A node of another system, version, cluster or installation is rejected, and so is one whose id
+//!   or name belongs to another running node. Both nodes log it. [`Hooks`] can check more.
+//! - A node may return at another address, once the old one no longer answers.
+//! - A rejection never stops a member: see [`Peers::rejected`].
 //! - There are at most 1,024 links. A new one replaces the least recently used one.
 //!
 //! # Messages
@@ -23,14 +25,16 @@
 //!
 //! For any other change, raise [`Identity::version`].
 
+mod handshake;
+mod installation;
 mod link;
 #[cfg(test)]
 mod tests;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -43,13 +47,14 @@ use protocol::{Input, NodeId, Protocol};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::StatusExt as _;
 use tracing::{debug, info, warn};
 
+use self::installation::Installation;
 use self::link::{AfterHandshake, Link, StreamId};
 use crate::channel::{Connector, reason};
 use crate::status::{invalid, status_with_reason};
@@ -69,6 +74,10 @@ const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(if cfg!(test) { 60 } el
 /// How often links without messages are closed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
+/// A node that has run for this long counts as a member, even if it is alone.
+const START_PERIOD: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 10 });
+/// How long a rejected newcomer waits for another node that accepts it.
+const REJECTION_GRACE: Duration = Duration::from_secs(1);
 
 /// The other node has a newer link already.
 const ALREADY_LINKED: &str = "ALREADY_LINKED";
@@ -76,6 +85,8 @@ const ALREADY_LINKED: &str = "ALREADY_LINKED";
 const OTHER_NODE: &str = "OTHER_NODE";
 /// Another running node has this id or name.
 const OTHER_IDENTITY: &str = "OTHER_IDENTITY";
+/// The settings of the two nodes do not connect them.
+const OTHER_INSTALLATION: &str = "OTHER_INSTALLATION";
 
 /// A node, and where it accepts links.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +110,9 @@ pub struct Identity {
     pub cluster: String,
     /// This node.
     pub me: Peer,
+    /// The nodes that its settings name, which identify its installation. `None` accepts nodes of
+    /// every installation, for a system whose [`Hooks`] tell them apart.
+    pub seeds: Option<Vec<Peer>>,
 }
 
 /// What a system adds to its links. `()` adds nothing.
@@ -125,6 +139,12 @@ struct Shared<P: Protocol> {
     identity: Identity,
     /// Identifies this process, so that others notice a restart.
     process: u64,
+    started: Instant,
+    /// Whether this process ever had a link.
+    was_linked: AtomicBool,
+    installation: Mutex<Installation>,
+    /// The instances that this node has rejected, and why.
+    reported: Mutex<BTreeSet<(u64, String)>>,
     connector: Connector,
     traffic: Traffic,
     inbox: Inbox<P>,
@@ -201,8 +221,12 @@ where
         hooks: impl Hooks<P>,
     ) -> Self {
         Self(Arc::new(Shared {
+            installation: Mutex::new(Installation::new(&identity)),
             identity,
             process: crate::seed(),
+            started: Instant::now(),
+            was_linked: AtomicBool::new(false),
+            reported: Mutex::default(),
             connector,
             traffic,
             inbox,
@@ -220,6 +244,10 @@ where
 
     fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, Link>> {
         self.0.links.lock().expect("no holder panics")
+    }
+
+    fn installation(&self) -> MutexGuard<'_, Installation> {
+        self.0.installation.lock().expect("no holder panics")
     }
 
     /// Says where a node accepts links. Without this, a node can only be sent messages after it has
@@ -271,12 +299,17 @@ where
         self.0.streams.borrow().1
     }
 
-    /// Waits until another node says that this one must not run, because its id or name belongs to
-    /// a third one. Returns the reason.
+    /// Waits until the start of this node has failed, because a running node has its id or name.
+    /// Returns the reason. It never returns once this node has had a link or has run for ten
+    /// seconds, because a member must not stop on another node's word.
     pub async fn rejected(&self) -> anyhow::Error {
         let mut rejected = self.0.rejected.subscribe();
-        let reason = rejected.wait_for(Option::is_some).await.expect("the sender is alive");
-        anyhow::anyhow!(reason.clone().unwrap_or_default())
+        let reason = rejected.wait_for(Option::is_some).await.expect("the sender is alive").clone();
+        tokio::time::sleep(REJECTION_GRACE).await;
+        if self.0.was_linked.load(Ordering::Relaxed) {
+            return std::future::pending().await;
+        }
+        anyhow::anyhow!(reason.unwrap_or_default())
     }
 
     /// Closes all links after their last messages have arrived, which takes a second at most.
@@ -321,7 +354,9 @@ where
         peer: &Peer,
     ) -> Result<Option<(StreamId, Streaming<pb::LinkResponse>)>, DialError> {
         let Peer { id: to, address, .. } = peer;
-        let connecting = self.0.connector.connect(address, CONNECT_DEADLINE);
+        let failures = self.links().get(to).map_or(0, |link| link.failures);
+        let connector = self.0.connector.starting_at(failures);
+        let connecting = connector.connect(address, CONNECT_DEADLINE);
         let channel =
             connecting.await.map_err(|error| DialError::Unreachable(error.to_string()))?;
         let me = self.0.identity.me.id;
@@ -330,7 +365,9 @@ where
         let (start, outgoing) = oneshot::channel();
         let outgoing = AfterHandshake::Waiting(outgoing);
         let mut request = Request::new(outgoing.map(|message| pb::LinkRequest { message }));
-        self.introduce(request.metadata_mut(), *to, stream);
+        let seeds = self.installation().seeds_for(*to);
+        let mine = pb::Introduction { seeds, ..self.introduction(*to, stream.number) };
+        attach(request.metadata_mut(), &mine);
         let mut client = PeerServiceClient::new(channel).max_decoding_message_size(FRAME_LIMIT);
         let response = match timeout(HANDSHAKE_DEADLINE, client.link(request)).await {
             Ok(Ok(response)) => response,
@@ -340,17 +377,23 @@ where
                 return Err(DialError::Unreachable(reason));
             }
         };
-        let process = introduction(response.metadata()).map_or(0, |them| them.process);
-        let queue = self.links().get_mut(to).and_then(|link| link.end_handshake(stream, process));
+        let them = introduction(response.metadata()).unwrap_or_default();
+        let queue =
+            self.links().get_mut(to).and_then(|link| link.end_handshake(stream, them.process));
+        self.record_link(*to, &them);
+        if queue.is_some() {
+            // This node may have learned more during the handshake.
+            self.share_fingerprints_since(*to, &mine.fingerprints);
+        }
         // An error means that the connection has just broken, which the reader will notice.
         let is_newest = queue.map(|queue| start.send(queue)).is_some();
         Ok(is_newest.then(|| (stream, response.into_inner())))
     }
 
-    fn introduce(&self, metadata: &mut MetadataMap, to: NodeId, stream: StreamId) {
-        let Identity { system, version, cluster, me } = &self.0.identity;
+    fn introduction(&self, to: NodeId, link: u64) -> pb::Introduction {
+        let Identity { system, version, cluster, me, .. } = &self.0.identity;
         let breaks = self.links().get(&to).map_or(0, |link| link.breaks);
-        let introduction = pb::Introduction {
+        pb::Introduction {
             system: (*system).to_owned(),
             version: *version,
             cluster: cluster.clone(),
@@ -359,10 +402,41 @@ where
             address: me.address.clone(),
             process: self.0.process.wrapping_add(breaks),
             to: to.0,
-            link: stream.number,
-        };
-        let value = MetadataValue::from_bytes(&introduction.encode_to_vec());
-        metadata.insert_bin(INTRODUCTION, value);
+            link,
+            instance: self.0.process,
+            fingerprints: self.installation().fingerprints(),
+            seeds: Vec::new(),
+            is_probe: false,
+        }
+    }
+
+    /// Records a handshake that has succeeded.
+    fn record_link(&self, node: NodeId, them: &pb::Introduction) {
+        self.0.was_linked.store(true, Ordering::Relaxed);
+        self.installation().mark_met(node);
+        if let Some(link) = self.links().get_mut(&node) {
+            link.instance = Some(them.instance);
+        }
+        self.merge_fingerprints(node, &them.fingerprints);
+    }
+
+    /// Passes new fingerprints on to the other linked nodes, so that all nodes accept each other.
+    fn merge_fingerprints(&self, from: NodeId, fingerprints: &[u64]) {
+        let new = self.installation().merge(fingerprints);
+        if new.is_empty() {
+            return;
+        }
+        let message = wire::encode_fingerprints(&new);
+        for link in self.links().values_mut().filter(|it| it.is_open() && it.peer.id != from) {
+            link.push(message.clone());
+        }
+    }
+
+    fn share_fingerprints_since(&self, to: NodeId, sent: &[u64]) {
+        let known = self.installation().fingerprints();
+        if let Some(link) = self.links().get_mut(&to).filter(|_| known != sent) {
+            link.push(wire::encode_fingerprints(&known));
+        }
     }
 
     async fn fail(&self, peer: &Peer, error: DialError) {
@@ -383,7 +457,10 @@ where
             true => debug!(to = peer.name, reason, "no link"),
             false => warn!(to = peer.name, reason, code, "rejected by another node"),
         }
-        if code == OTHER_IDENTITY {
+        if code == OTHER_INSTALLATION {
+            self.installation().mark_met(peer.id);
+        }
+        if code == OTHER_IDENTITY && self.0.started.elapsed() < START_PERIOD {
             self.0.rejected.send_replace(Some(reason));
         }
         if code == OTHER_NODE
@@ -421,6 +498,10 @@ where
                 stops = true;
                 continue;
             }
+            if let Some(fingerprints) = wire::decode_fingerprints(&message) {
+                self.merge_fingerprints(from, &fingerprints);
+                continue;
+            }
             match wire::decode(&message) {
                 Ok(message) => {
                     if !self.0.inbox.put(Input::Message(from, message)).await {
@@ -445,53 +526,6 @@ where
             self.0.inbox.put(Input::Unreachable(from)).await;
         }
     }
-
-    /// Checks the introduction of a node that opens a link.
-    fn check(&self, them: &pb::Introduction) -> Result<(), Status> {
-        let Identity { system, version, cluster, me } = &self.0.identity;
-        let reject = |reason, message| Err(rejection(reason, message));
-        if them.system != *system {
-            return reject("OTHER_SYSTEM", format!("this is {system}, not {}", them.system));
-        }
-        if them.version != *version {
-            let theirs = them.version;
-            let message = format!("this is version {version}, not {theirs}: update the older one");
-            return reject("OTHER_VERSION", message);
-        }
-        if them.cluster != *cluster {
-            let message = format!(
-                "this node belongs to {cluster:?}, not to {:?}: all nodes need the same settings",
-                them.cluster
-            );
-            return reject("OTHER_CLUSTER", message);
-        }
-        if them.to != me.id.0 {
-            let message = format!("this is {} (node {}), not node {}", me.name, me.id.0, them.to);
-            return reject(OTHER_NODE, message);
-        }
-        let links = self.links();
-        // Exactly one of id and name belongs to another node, or the node has moved while it runs.
-        let is_other = |link: &&Link| {
-            let has_id = link.peer.id.0 == them.node;
-            let has_moved = link.is_open() && link.peer.address != them.address;
-            has_id != (link.peer.name == them.name) || has_id && has_moved
-        };
-        let is_me = them.node == me.id.0 || them.name == me.name;
-        let other = links.values().find(is_other);
-        let (known, reason) = match other {
-            _ if is_me => (me, OTHER_IDENTITY),
-            Some(link) if link.is_open() => (&link.peer, OTHER_IDENTITY),
-            // This node's own settings may be the wrong ones, so the other node must not stop.
-            Some(link) => (&link.peer, "OTHER_MEMBERS"),
-            None => return Ok(()),
-        };
-        let message = format!(
-            "{} at {} says that it is node {}, but that is {} at {}: give each node a name and an \
-             id of its own, the same on all nodes",
-            them.name, them.address, them.node, known.name, known.address
-        );
-        reject(reason, message)
-    }
 }
 
 fn rejection(reason: &str, message: String) -> Status {
@@ -507,6 +541,10 @@ impl DialError {
             Some(_) | None => Self::Unreachable(reason(status)),
         }
     }
+}
+
+fn attach(metadata: &mut MetadataMap, introduction: &pb::Introduction) {
+    metadata.insert_bin(INTRODUCTION, MetadataValue::from_bytes(&introduction.encode_to_vec()));
 }
 
 fn introduction(metadata: &MetadataMap) -> Option<pb::Introduction> {
@@ -527,11 +565,21 @@ where
     ) -> Result<Response<Self::LinkStream>, Status> {
         let them = introduction(request.metadata())
             .ok_or_else(|| invalid(INTRODUCTION, "missing or malformed: only nodes link here"))?;
-        self.check(&them)?;
         let from = NodeId(them.node);
+        let respond = |responses: Self::LinkStream| {
+            let mut response = Response::new(responses);
+            attach(response.metadata_mut(), &self.introduction(from, them.link));
+            Ok(response)
+        };
+        let report = |rejection: &Status| self.report(&them, rejection);
+        self.check_installation(&them).inspect_err(report)?;
+        if them.is_probe {
+            return respond(Box::pin(tokio_stream::empty()));
+        }
         let stream = StreamId { number: them.link, opened_by: from };
-        let peer = Peer { id: from, name: them.name, address: them.address };
-        self.0.hooks.verify(&peer).await?;
+        let peer = Peer { id: from, name: them.name.clone(), address: them.address.clone() };
+        self.check_identity(&them).await.inspect_err(report)?;
+        self.0.hooks.verify(&peer).await.inspect_err(report)?;
         if self.is_closing() {
             return Err(Status::unavailable("this node accepts no more links"));
         }
@@ -540,6 +588,7 @@ where
         let Some((queue, has_lost)) = queue else {
             return Err(rejection(ALREADY_LINKED, "there is a newer link already".to_owned()));
         };
+        self.record_link(from, &them);
         let messages = request.into_inner().map(|request| request.map(|it| it.message));
         let peers = self.clone();
         tokio::spawn(async move {
@@ -548,9 +597,6 @@ where
             }
             peers.read(from, stream, messages).await;
         });
-        let responses = queue.map(|message| Ok(pb::LinkResponse { message }));
-        let mut response: Response<Self::LinkStream> = Response::new(Box::pin(responses));
-        self.introduce(response.metadata_mut(), from, stream);
-        Ok(response)
+        respond(Box::pin(queue.map(|message| Ok(pb::LinkResponse { message }))))
     }
 }

@@ -85,6 +85,18 @@ pub struct Chassis {
     pub telemetry: Arc<Telemetry>,
 }
 
+impl Chassis {
+    /// Determines the address to listen on again, after the role has asked for missing settings.
+    ///
+    /// # Errors
+    ///
+    /// A setting is invalid, or the address needs TLS.
+    pub fn update_address(&mut self, role: &Role) -> anyhow::Result<()> {
+        self.address = role.check(&self.environment)?;
+        refuse_clear_text(self.address, self.connector.is_secure())
+    }
+}
+
 /// The `main` of a role's binary.
 pub fn run(role: &'static Role) -> ExitCode {
     run_role(role, role.name, env::args().skip(1).collect())

@@ -140,10 +140,10 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         bytes_limit: plan.settings.store_mib << 20,
         ..Config::of(me.clone(), ring.circle.bits())
     };
-    let protocol = Chord::new(config, contacts, StdRng::seed_from_u64(chassis::seed()));
+    let protocol = Chord::new(config, contacts.clone(), StdRng::seed_from_u64(chassis::seed()));
     let (inbox, receiver) = Inbox::new();
     let (id, node) = (me.node(), Node { me, ring, replicas, mode, registry });
-    let service = Service::new(&chassis, inbox.clone(), node);
+    let service = Service::new(&chassis, inbox.clone(), node, &contacts);
     let services = service.services(Services::default());
     tokio::spawn(service.clone().leave_on_shutdown(stop));
     tokio::spawn(service.clone().warn_until_joined());

@@ -79,9 +79,16 @@ async fn wait_until_true(signal: &signal::Sender<bool>) {
 }
 
 impl Service {
-    pub(crate) fn new(chassis: &Chassis, inbox: Inbox<Chord>, node: Node) -> Self {
+    pub(crate) fn new(
+        chassis: &Chassis,
+        inbox: Inbox<Chord>,
+        node: Node,
+        contacts: &[Peer],
+    ) -> Self {
         let (system, cluster, me) = ("chord", node.ring.to_string(), transport_peer(&node.me));
-        let identity = Identity { system, version: VERSION, cluster, me };
+        // With a registry, the registry decides who belongs to the ring.
+        let seeds = node.registry.is_none().then(|| contacts.iter().map(transport_peer).collect());
+        let identity = Identity { system, version: VERSION, cluster, me, seeds };
         Self(Arc::new(Shared {
             callers: Callers::new(inbox.clone(), Request::Forget),
             peers: Peers::with_hooks(chassis, identity, inbox.clone(), node.clone()),
@@ -150,8 +157,8 @@ impl Service {
         }
     }
 
-    /// Renews the lease of the registry until this node leaves. Returns the reason if the registry
-    /// rejects it.
+    /// Renews the lease of the registry until this node leaves. Returns the reason if this node is
+    /// a newcomer that got the id of a member.
     pub(crate) async fn keep_registered(&self) -> anyhow::Result<Infallible> {
         let Some(registry) = &self.0.node.registry else { return std::future::pending().await };
         let renewing = registry.renew(&self.0.node, &self.0.inbox);
@@ -160,10 +167,8 @@ impl Service {
             // A renewal after the deregistration would register the node again.
             () = wait_until_true(&self.0.leaving) => return std::future::pending().await,
         };
-        if rejection.is_id_taken() {
-            // Hand the keys over first.
-            self.leave().await;
-        }
+        // Hand the keys over first.
+        self.leave().await;
         Err(rejection.into())
     }
 

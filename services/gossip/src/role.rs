@@ -98,6 +98,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         version: VERSION,
         cluster: settings.cluster,
         me: peer(node, &settings.address),
+        seeds: Some(seeds.iter().map(|(id, address)| peer(*id, address)).collect()),
     };
     let (inbox, receiver) = Inbox::new();
     let peers = Peers::new(&chassis, identity, inbox.clone());

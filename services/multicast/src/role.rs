@@ -118,8 +118,13 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         history_limit: HISTORY_LIMIT,
     });
     let (inbox, receiver) = Inbox::new();
-    let identity =
-        Identity { system: "multicast", version: 1, cluster: settings.group, me: me.clone() };
+    let identity = Identity {
+        system: "multicast",
+        version: 1,
+        cluster: settings.group,
+        me: me.clone(),
+        seeds: Some(nodes.clone()),
+    };
     let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), NodeList(nodes.clone()));
     for node in nodes {
         peers.add(node);

@@ -180,7 +180,8 @@ fn peers(
     };
     // An id is the position in the list of processes, so all need the same list.
     let cluster = topology.places.values().map(|place| &*place.name).collect::<Vec<_>>().join(",");
-    let identity = Identity { system: "overlay", version: VERSION, cluster, me: peer(me)? };
+    let seeds = Some(topology.places.keys().copied().map(peer).collect::<Result<_, _>>()?);
+    let identity = Identity { system: "overlay", version: VERSION, cluster, me: peer(me)?, seeds };
     let neighbours = topology.place(me).neighbours.clone();
     let peers = Peers::with_hooks(chassis, identity, inbox, Neighbours(neighbours.clone()));
     for neighbour in neighbours {

@@ -98,7 +98,13 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let (inbox, receiver) = Inbox::new();
     let address = config.ring[&config.me].address.clone();
     let me = Peer { id: config.me, name: name.clone(), address };
-    let identity = Identity { system: "tokenring", version: VERSION, cluster, me };
+    let seeds = config.ring.iter().map(|(id, member)| Peer {
+        id: *id,
+        name: member.name.clone(),
+        address: member.address.clone(),
+    });
+    let seeds = Some(seeds.collect());
+    let identity = Identity { system: "tokenring", version: VERSION, cluster, me, seeds };
     let peers = Peers::new(&chassis, identity, inbox.clone());
     let ring = config.ring.clone();
     let service = Service::new(inbox.clone(), peers.clone(), storage, chassis.events.clone(), ring);

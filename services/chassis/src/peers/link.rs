@@ -85,6 +85,10 @@ pub(super) struct Link {
     stream: StreamId,
     /// The process at the other end of it.
     process: u64,
+    /// The same without the number of broken streams. `None` before the first stream.
+    pub(super) instance: Option<u64>,
+    /// How many attempts of this node have failed.
+    pub(super) failures: usize,
     /// Set and renewed when the other process is replaced: what is left in its stream is not read.
     pub(super) is_replaced: Arc<AtomicBool>,
     /// How many streams have broken. The other node may not have noticed.
@@ -107,6 +111,8 @@ impl Link {
             is_dialing: false,
             state: State::Closed,
             process: 0,
+            instance: None,
+            failures: 0,
             is_replaced: Arc::default(),
             breaks: 0,
             queue: Queue::new(sent),
@@ -194,6 +200,7 @@ impl Link {
         if self.is_open() {
             return None;
         }
+        self.failures += 1;
         // The messages were meant for this attempt.
         self.queue.renew();
         if !rejection.is_empty() {

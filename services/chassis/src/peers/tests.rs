@@ -74,7 +74,7 @@ fn peer(id: u64, address: &str) -> Peer {
 }
 
 fn identity(id: u64, address: &str) -> Identity {
-    Identity { system: "test", version: 1, cluster: "a".into(), me: peer(id, address) }
+    Identity { system: "test", version: 1, cluster: "a".into(), me: peer(id, address), seeds: None }
 }
 
 impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
@@ -253,15 +253,58 @@ async fn messages_on_their_way_arrive_although_their_link_is_removed() {
 }
 
 #[tokio::test]
-async fn protocol_learns_that_a_node_has_restarted_before_its_link_broke() {
+async fn node_returns_at_a_new_address_while_its_old_link_is_silent() {
     let (mut one, other) = pair(&0, &0).await;
-    let identity = other.peers.0.identity.clone();
-    let restarted: Peers<Puppet<i32>> =
-        Peers::with(Connector::new(None), Traffic::default(), identity, Inbox::new().0, ());
-    restarted.add(one.peers.0.identity.me.clone());
-    assert!(restarted.send(NodeId(1), &1));
+    // The only thread of the old process blocks until the end of the test.
+    let (_thaw, frozen) = std::sync::mpsc::channel::<()>();
+    let (freeze, is_frozen) = oneshot::channel();
+    other.runtime.as_ref().unwrap().spawn(async move { (freeze.send(()), frozen.recv()) });
+    is_frozen.await.unwrap();
+    let mut moved: Node<i32> = Node::start(identity(2, &free_address()));
+    moved.peers.add(one.peers.0.identity.me.clone());
+    moved.send(1, &1);
     assert_eq!(one.next().await, Event::Unreachable(2));
     assert_eq!(one.next().await, Event::Message(2, 1));
+    one.send(2, &2);
+    assert_eq!(moved.next().await, Event::Message(1, 2));
+}
+
+#[tokio::test]
+async fn member_is_not_stopped_by_a_node_that_knows_another_with_its_id() {
+    let (mut member, _) = pair(&0, &0).await;
+    let (namesake, _) = pair(&0, &0).await;
+    let mut third: Node<i32> = Node::start(identity(3, &free_address()));
+    for node in [&namesake, &member] {
+        node.peers.add(third.peers.0.identity.me.clone());
+    }
+    namesake.send(3, &1);
+    assert_eq!(third.next().await, Event::Message(1, 1));
+    member.send(3, &2);
+    while member.next().await != Event::Unreachable(3) {}
+    assert!(member.peers.0.rejected.borrow().is_some());
+    assert!(timeout(2 * REJECTION_GRACE, member.peers.rejected()).await.is_err());
+}
+
+#[tokio::test]
+async fn fingerprints_travel_over_links_that_are_open_already() {
+    // Each node names the next one, and links to it before that one links further.
+    let peers = [1, 2, 3, 4].map(|id| peer(id, &free_address()));
+    let mut nodes = [0, 1, 2, 3].map(|index| {
+        let seeds = Some(peers.iter().skip(index + 1).take(1).cloned().collect());
+        let node = Node::start(Identity { me: peers[index].clone(), seeds, ..identity(0, "") });
+        peers.iter().for_each(|peer| node.peers.add(peer.clone()));
+        node
+    });
+    for index in 0..3 {
+        nodes[index].send(index as u64 + 2, &0);
+        nodes[index + 1].next_message().await;
+    }
+    // These messages follow the fingerprints.
+    for index in [2, 1] {
+        nodes[index].send(index as u64, &0);
+        nodes[index - 1].next_message().await;
+    }
+    assert_eq!(nodes[0].peers.installation().fingerprints().len(), 4);
 }
 
 #[tokio::test]
@@ -289,8 +332,7 @@ async fn rejection_of(node: &Node<u32>, change: impl FnOnce(&mut Identity)) -> S
     let stranger: Peers<Puppet<u32>> =
         Peers::with(Connector::new(None), Traffic::default(), identity, Inbox::new().0, ());
     let mut request = Request::new(tokio_stream::empty());
-    let stream = StreamId { number: 1, opened_by: stranger.0.identity.me.id };
-    stranger.introduce(request.metadata_mut(), NodeId(1), stream);
+    attach(request.metadata_mut(), &stranger.introduction(NodeId(1), 1));
     let address = &node.peers.0.identity.me.address;
     let channel = Connector::new(None).connect(address, Duration::from_secs(60)).await.unwrap();
     let link = PeerServiceClient::new(channel).link(request).await;

@@ -12,6 +12,18 @@ use super::MESSAGE_LIMIT;
 const DEPTH_LIMIT: usize = 32;
 /// Most messages fit into a buffer of this size.
 const USUAL_LENGTH: usize = 256;
+/// Begins a message with fingerprints. MessagePack never uses this byte.
+const FINGERPRINTS: u8 = 0xC1;
+
+pub(super) fn encode_fingerprints(fingerprints: &[u64]) -> Bytes {
+    [FINGERPRINTS].into_iter().chain(fingerprints.iter().flat_map(|it| it.to_be_bytes())).collect()
+}
+
+/// Returns `None` for a message of the protocol.
+pub(super) fn decode_fingerprints(message: &[u8]) -> Option<Vec<u64>> {
+    let (fingerprints, _) = message.strip_prefix(&[FINGERPRINTS])?.as_chunks();
+    Some(fingerprints.iter().copied().map(u64::from_be_bytes).collect())
+}
 
 /// Returns `None` if the message is too long.
 pub(super) fn encode<M: Serialize>(message: &M) -> Option<Bytes> {

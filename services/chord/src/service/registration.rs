@@ -55,19 +55,6 @@ pub(crate) struct Rejection {
     message: String,
 }
 
-impl Rejection {
-    /// Whether a member must stop, because another process has its address or id. All other errors
-    /// are the registry's problem.
-    fn is_fatal_for_member(&self) -> bool {
-        ["ADDRESS_TAKEN", "ID_TAKEN"].contains(&self.reason.as_str())
-    }
-
-    /// Whether the registry gave this node's id to another address.
-    pub(crate) fn is_id_taken(&self) -> bool {
-        self.reason == "ID_TAKEN"
-    }
-}
-
 impl Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the registry rejected this node: {}", self.message)
@@ -154,24 +141,24 @@ impl Registration {
         Ok(AssignedIdentity { id, circle, others })
     }
 
-    /// Renews the lease, and passes the other nodes to the protocol as contacts. Returns when the
-    /// registry rejects this node.
+    /// Renews the lease, and passes the other nodes to the protocol as contacts. Returns when a
+    /// newcomer must give its id back. A member continues without a registry that rejects it.
     pub(super) async fn renew(&self, node: &Node, inbox: &Inbox<Chord>) -> Rejection {
         let mut backoff = None;
+        // A restarted registry does not know all members during its first lease, and may assign one
+        // of their ids. The newcomer learns that with its next renewal.
+        let member_from = Instant::now() + *locked(&self.lease) * 4 / 3 + REQUEST_TIMEOUT;
         loop {
             let period = *locked(&self.lease) / 3;
             tokio::time::sleep(backoff.unwrap_or(period)).await;
-            match self.renew_once(node).await {
+            match self.renew_once(node, Instant::now() < member_from).await {
                 Ok(others) => {
                     if backoff.take().is_some() {
                         info!(registry = self.registry, "the registry answers again");
                     }
                     inbox.put(Input::Request(Request::Meet(others))).await;
                 }
-                Err(Failure::Rejected(rejection)) => {
-                    self.rejected.store(true, Ordering::Relaxed);
-                    return rejection;
-                }
+                Err(Failure::Rejected(rejection)) => return rejection,
                 Err(Failure::Unreachable(reason)) => {
                     self.registered.store(false, Ordering::Relaxed);
                     if backoff.is_none() {
@@ -188,10 +175,13 @@ impl Registration {
         }
     }
 
-    async fn renew_once(&self, node: &Node) -> Result<Vec<Peer>, Failure> {
+    async fn renew_once(&self, node: &Node, is_newcomer: bool) -> Result<Vec<Peer>, Failure> {
         let registered = self.register(Some(node.me.id)).await;
+        if !matches!(registered, Err(Failure::Unreachable(_))) {
+            self.rejected.store(registered.is_err(), Ordering::Relaxed);
+        }
         let (id, circle) = registered.map_err(|failure| match failure {
-            Failure::Rejected(rejection) if !rejection.is_fatal_for_member() => {
+            Failure::Rejected(rejection) if !is_newcomer || rejection.reason != "ID_TAKEN" => {
                 Failure::Unreachable(rejection.into())
             }
             Failure::Rejected(_) | Failure::Unreachable(_) => failure,
@@ -206,7 +196,7 @@ impl Registration {
         self.fetch_others(circle).await.map_err(Failure::Unreachable)
     }
 
-    /// Deregisters this node, unless the registry has rejected it.
+    /// Deregisters this node, unless the registry lists another process under its id.
     pub(super) async fn deregister(&self, id: Id) {
         if self.rejected.load(Ordering::Relaxed) {
             return;

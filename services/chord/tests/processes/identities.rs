@@ -38,9 +38,9 @@ async fn only_one_process_has_an_address() {
     let again = pb::RegisterRequest { address: address.clone(), id: None, incarnation: 7 };
     let answer = ring.registry_client().await.register(again).await.unwrap().into_inner();
     assert_eq!((answer.id, answer.lease_ms), (Some(id.0), LEASE_MS));
-    let (is_success, log) = ring.ended(1).await;
-    let reason = format!("another process at {address} is now node {id}");
-    assert!(!is_success && log.contains(&reason), "{log}");
+    ring.logged(1, &format!("another process at {address} is now node {id}")).await;
+    // The node continues, and registers again when the lease of the other process has expired.
+    ring.logged(1, "the registry answers again").await;
 }
 
 #[tokio::test]
@@ -60,6 +60,7 @@ async fn false_identity_is_rejected() {
             process: 7,
             to: one.id.0,
             link: 1,
+            ..Introduction::default()
         };
         // The address of another node with a new id, the id of another node with a new address, and
         // the id of the node itself.

@@ -1,0 +1,182 @@
+//! What the course's programs for the token ring, gossip and multicast share: a file of machines,
+//! questions in the terminal, and random words.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::{self, Write as _};
+use std::time::Duration;
+use std::{fs, thread};
+
+use anyhow::{Context as _, bail, ensure};
+use protocol::NodeId;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::sync::mpsc;
+
+use crate::channel::is_address;
+use crate::peers::Peer;
+use crate::{Chassis, Shutdown, Switch};
+
+const WORDS_FILE: &str = "words.txt";
+const DEFAULT_WORDS: &str = "apple bridge cloud drum eagle forest glass honey";
+
+/// Parses `{"l1": "host:port", …}`, or the same as a list, `l1=host:port,…`. The first machine has
+/// the id 1.
+///
+/// # Errors
+///
+/// An entry is malformed or repeated, or there is none.
+pub fn parse_machines(text: &str) -> anyhow::Result<Vec<Peer>> {
+    // Without brackets, quotes and the byte order mark of some editors, the file is such a list.
+    let list = text.replace(|c: char| c.is_whitespace() || "{}\"\u{feff}".contains(c), "");
+    let (mut machines, mut seen) = (Vec::new(), BTreeSet::new());
+    for (id, entry) in (1..).zip(list.split(',').filter(|entry| !entry.is_empty())) {
+        let (name, address) = entry
+            .split_once(['=', ':'])
+            .filter(|(_, address)| is_address(address))
+            .with_context(|| format!("{entry}: not NAME=HOST:PORT, such as l1=127.0.0.1:50051"))?;
+        for text in [name, address] {
+            ensure!(seen.insert(text), "{text} occurs twice: each machine needs its own");
+        }
+        machines.push(Peer { id: NodeId(id), name: name.to_owned(), address: address.to_owned() });
+    }
+    ensure!(!machines.is_empty(), "there is no machine: write NAME=HOST:PORT,…");
+    Ok(machines)
+}
+
+/// Gives machines ids that do not depend on their order: the numbers in names such as `l1`, or the
+/// alphabetical positions unless each name has a number of its own.
+pub fn number_by_name(machines: &mut [Peer]) {
+    let number = |it: &Peer| it.name.trim_start_matches(|c: char| !c.is_ascii_digit()).parse().ok();
+    let numbers = machines.iter().filter_map(number).collect::<BTreeSet<u64>>();
+    let has_numbers = numbers.len() == machines.len();
+    machines.sort_by(|one, other| one.name.cmp(&other.name));
+    for (position, machine) in (1..).zip(machines) {
+        machine.id = NodeId(number(machine).filter(|_| has_numbers).unwrap_or(position));
+    }
+}
+
+/// Returns the machine with this name.
+///
+/// # Errors
+///
+/// There is none. The error lists the names.
+pub fn find_machine<'a>(machines: &'a [Peer], name: &str) -> anyhow::Result<&'a Peer> {
+    let found = machines.iter().find(|machine| machine.name == name);
+    found.with_context(|| format!("no machine is named {name:?}; use one of {}", names(machines)))
+}
+
+fn names(machines: &[Peer]) -> String {
+    machines.iter().map(|machine| &*machine.name).collect::<Vec<_>>().join(", ")
+}
+
+/// Prints a line for the person who started this process. Control characters are escaped, because
+/// the text may come from another node.
+pub fn print(line: impl Display) {
+    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.into() };
+    // The output may be closed.
+    let _ = writeln!(io::stdout(), "{}", line.to_string().chars().map(escape).collect::<String>());
+}
+
+/// The lines of standard input.
+#[derive(Debug)]
+pub struct Prompt {
+    lines: mpsc::Receiver<String>,
+    shutdown: Shutdown,
+}
+
+impl Prompt {
+    /// Starts to read. Returns `None` if standard input belongs to a supervisor.
+    pub fn open(chassis: &Chassis) -> Option<Self> {
+        if chassis.common.tied == Switch::On {
+            return None;
+        }
+        let (sender, lines) = mpsc::channel(1);
+        // This is a thread because a task that reads would block the end of the runtime.
+        thread::spawn(move || {
+            io::stdin().lines().map_while(Result::ok).try_for_each(|it| sender.blocking_send(it))
+        });
+        Some(Self { lines, shutdown: chassis.shutdown.clone() })
+    }
+
+    /// Returns the next line, or `None` at the end of the input and at shutdown.
+    pub async fn line(&mut self) -> Option<String> {
+        tokio::select! {
+            line = self.lines.recv() => Some(line?.trim().to_owned()),
+            () = self.shutdown.requested() => None,
+        }
+    }
+
+    /// Prints a question, and returns the answer.
+    ///
+    /// # Errors
+    ///
+    /// The input ends first.
+    pub async fn ask(&mut self, question: &str) -> anyhow::Result<String> {
+        // The output may be closed.
+        let _ = write!(io::stdout(), "{question}: ").and_then(|()| io::stdout().flush());
+        let unanswered = || format!("no answer to {question:?}; type it, or see `--help`");
+        self.line().await.with_context(unanswered)
+    }
+
+    /// Lists the machines, and asks for one of them.
+    ///
+    /// # Errors
+    ///
+    /// The input ends first, or names no machine.
+    pub async fn ask_machine(&mut self, question: &str, all: &[Peer]) -> anyhow::Result<String> {
+        print(format_args!("machines: {}", names(all)));
+        Ok(find_machine(all, &self.ask(question).await?)?.name.clone())
+    }
+}
+
+/// Random words as a Poisson process: the pauses are exponentially distributed.
+#[derive(Debug)]
+pub struct Words {
+    words: Vec<String>,
+    mean: Duration,
+    random: StdRng,
+}
+
+impl Words {
+    /// Takes the words from `words.txt` if it exists. `mean` is the mean pause.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read, or has no word.
+    pub fn new(mean: Duration) -> anyhow::Result<Self> {
+        let text = match fs::read_to_string(WORDS_FILE) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => DEFAULT_WORDS.to_owned(),
+            Err(error) => bail!("{WORDS_FILE}: {error}; repair or remove it"),
+        };
+        // The course's file begins with the number of words.
+        let words = text.split_whitespace().skip_while(|word| word.parse::<u64>().is_ok());
+        let words = words.map(str::to_owned).collect::<Vec<_>>();
+        ensure!(!words.is_empty(), "{WORDS_FILE}: there is no word; write one per line");
+        Ok(Self { words, mean, random: StdRng::seed_from_u64(crate::seed()) })
+    }
+
+    /// Waits for a random time, and returns a random word.
+    pub async fn next(&mut self) -> String {
+        let factor = (1.0 - self.random.random::<f64>()).ln().abs();
+        tokio::time::sleep(self.mean.mul_f64(factor)).await;
+        self.words[self.random.random_range(0..self.words.len())].clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_do_not_depend_on_the_order() {
+        for (text, ids) in [("l7=a:1,l10=b:1", [10, 7]), (r#"{"bo": "a:1", "al": "b:1"}"#, [1, 2])]
+        {
+            let mut machines = parse_machines(text).unwrap();
+            number_by_name(&mut machines);
+            assert!(machines.iter().map(|machine| machine.id.0).eq(ids), "{machines:?}");
+            assert_eq!(machines[0].address, "b:1");
+        }
+    }
+}

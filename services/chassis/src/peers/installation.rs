@@ -1,0 +1,164 @@
+//! Tells the nodes of one installation from those of another, without a setting or a disk.
+//!
+//! An installation consists of the nodes that name each other in their settings, directly or through
+//! other nodes. An address alone proves nothing, because another installation may get it later.
+//!
+//! - The *fingerprint* of a node is a hash of its own address and its seeds, so a restart keeps it.
+//! - Linked nodes share all fingerprints that they know. Nodes with a common one belong together.
+//! - Without a common fingerprint, a node may *join* one of its seeds, but only once: a process that
+//!   answers there later with unknown settings belongs to another installation.
+//!
+//! A process with the id, the address and the seeds of an earlier one counts as its restart. Only
+//! the name of the cluster separates installations that agree in all of these.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::ensemble::peers::v1 as pb;
+use protocol::NodeId;
+
+use super::Identity;
+use crate::channel::is_loopback;
+
+/// The most fingerprints of each kind. A node whose fingerprint does not fit joins again.
+const FINGERPRINTS_LIMIT: usize = 512;
+/// The most seeds in a handshake.
+const SEEDS_LIMIT: usize = 16;
+
+/// What a node knows about its installation.
+#[derive(Debug, Default)]
+pub(super) struct Installation {
+    /// Empty if this node has no seeds. It then accepts all nodes.
+    fingerprints: BTreeSet<u64>,
+    /// The fingerprints of rejected nodes, so that these cannot join after a restart.
+    foreign: BTreeSet<u64>,
+    /// The addresses of the seeds and of this node.
+    seeds: BTreeMap<NodeId, String>,
+    /// The seeds that this node may still join.
+    unmet: BTreeSet<NodeId>,
+}
+
+impl Installation {
+    pub(super) fn new(Identity { me, seeds, .. }: &Identity) -> Self {
+        let Some(seeds) = seeds else { return Self::default() };
+        let all = seeds.iter().chain([me]).map(|peer| (peer.id, peer.address.clone()));
+        let seeds = all.collect::<BTreeMap<_, _>>();
+        let text = seeds.iter().map(|(id, address)| format!("{}={address},", id.0));
+        // FNV-1a, because the hash of the standard library may differ between two builds.
+        let hash = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        let fingerprint = text.flat_map(String::into_bytes).fold(0xcbf2_9ce4_8422_2325, hash);
+        let unmet = seeds.keys().copied().collect();
+        Self { fingerprints: [fingerprint].into(), foreign: BTreeSet::new(), seeds, unmet }
+    }
+
+    pub(super) fn fingerprints(&self) -> Vec<u64> {
+        self.fingerprints.iter().copied().collect()
+    }
+
+    /// The seeds to present to a node, or none if this node may not join it.
+    pub(super) fn seeds_for(&self, node: NodeId) -> Vec<pb::Seed> {
+        let seeds = self.seeds.iter().filter(|_| self.unmet.contains(&node)).take(SEEDS_LIMIT);
+        seeds.map(|(id, address)| pb::Seed { node: id.0, address: address.clone() }).collect()
+    }
+
+    /// Records that a seed has answered, so that this node joins no later process at its address.
+    pub(super) fn mark_met(&mut self, node: NodeId) {
+        self.unmet.remove(&node);
+    }
+
+    /// Whether a node belongs to this installation, or may join it.
+    pub(super) fn admits(&mut self, them: &pb::Introduction) -> bool {
+        let is_any_in = |set: &BTreeSet<u64>| them.fingerprints.iter().any(|it| set.contains(it));
+        let cannot_tell = self.fingerprints.is_empty() || them.fingerprints.is_empty();
+        let joins = !them.seeds.is_empty() && !is_any_in(&self.foreign) && !self.contradicts(them);
+        let admits = cannot_tell || is_any_in(&self.fingerprints) || joins;
+        if !admits && !them.is_probe {
+            if self.foreign.len() >= FINGERPRINTS_LIMIT {
+                self.foreign.clear();
+            }
+            self.foreign.extend(them.fingerprints.iter().take(FINGERPRINTS_LIMIT));
+        }
+        admits
+    }
+
+    /// Whether both nodes name the same third nodes, and all of them at different addresses.
+    fn contradicts(&self, them: &pb::Introduction) -> bool {
+        let third = them.seeds.iter().filter(|seed| ![them.node, them.to].contains(&seed.node));
+        let agree = third.filter_map(|seed| {
+            Some(may_be_same(self.seeds.get(&NodeId(seed.node))?, &seed.address))
+        });
+        agree.max() == Some(false)
+    }
+
+    /// Adds the fingerprints of a linked node. Returns the new ones.
+    pub(super) fn merge(&mut self, theirs: &[u64]) -> Vec<u64> {
+        let known = &mut self.fingerprints;
+        let mut is_new = |it| (1..FINGERPRINTS_LIMIT).contains(&known.len()) && known.insert(it);
+        theirs.iter().copied().filter(|it| is_new(*it)).collect()
+    }
+}
+
+/// A machine may call itself `localhost` while the others use its name.
+fn may_be_same(one: &str, other: &str) -> bool {
+    let has_same_port = one.rsplit(':').next() == other.rsplit(':').next();
+    one == other || has_same_port && (is_loopback(one) || is_loopback(other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peers::Peer;
+
+    struct Node(NodeId, Installation);
+
+    /// Starts a node from `ID=ADDRESS` of itself and of its seeds.
+    fn start(settings: &str) -> Node {
+        let mut peers = settings.split(' ').map(|entry| {
+            let (id, address) = entry.split_once('=').unwrap();
+            Peer { id: NodeId(id.parse().unwrap()), name: id.into(), address: address.into() }
+        });
+        let (me, seeds) = (peers.next().unwrap(), Some(peers.collect()));
+        let identity = Identity { system: "test", version: 1, cluster: "a".into(), me, seeds };
+        Node(identity.me.id, Installation::new(&identity))
+    }
+
+    fn links(from: &mut Node, to: &mut Node) -> bool {
+        let (fingerprints, seeds) = (from.1.fingerprints(), from.1.seeds_for(to.0));
+        let (node, empty) = (from.0.0, pb::Introduction::default());
+        let admits =
+            to.1.admits(&pb::Introduction { node, to: to.0.0, fingerprints, seeds, ..empty });
+        from.1.mark_met(to.0);
+        if admits {
+            to.1.mark_met(from.0);
+            to.1.merge(&from.1.fingerprints());
+            from.1.merge(&to.1.fingerprints());
+        }
+        admits
+    }
+
+    #[test]
+    fn restarted_seed_is_recognised_but_another_node_at_its_address_is_not() {
+        let mut member = start("2=a2 1=a1");
+        assert!(links(&mut member, &mut start("1=a1")));
+        let mut restarted = start("1=a1");
+        assert!(links(&mut start("3=a3 1=a1"), &mut restarted), "a newcomer is faster");
+        assert!(links(&mut member, &mut restarted));
+        let mut foreign = start("1=a1 7=b7");
+        assert!(!links(&mut member, &mut foreign));
+        assert!(!links(&mut start("2=a2 1=a1"), &mut foreign), "not after a restart either");
+    }
+
+    #[test]
+    fn newcomer_connects_the_groups_of_its_seeds() {
+        let [mut one, mut two, mut three] = ["1=a1", "2=a2", "3=a3 1=a1 2=a2"].map(start);
+        assert!(!links(&mut one, &mut two));
+        assert!(links(&mut three, &mut two) && links(&mut three, &mut one));
+        assert!(links(&mut one, &mut two));
+    }
+
+    #[test]
+    fn lists_that_share_one_address_stay_apart_but_a_node_may_move() {
+        assert!(!links(&mut start("1=a1 2=a2 3=a3"), &mut start("3=a3 1=b1 2=b2")));
+        assert!(links(&mut start("1=new 2=a2 3=a3"), &mut start("3=a3 1=a1 2=a2")));
+        assert!(links(&mut start("1=a1 2=localhost:2 3=a3"), &mut start("3=a3 1=a1 2=a:2")));
+    }
+}
