@@ -176,8 +176,6 @@ x-multicast-node: &multicast-node
 x-pipeline-environment: &pipeline-environment
   <<: *telemetry
   PIPELINE_REGISTRY: pipeline-registry:${PIPELINE_REGISTRY_SIDE_PORT:-50141}
-  # The time from one number to the next. Empty: the default of the role.
-  PIPELINE_INTERVAL_MS: ${PIPELINE_INTERVAL_MS:-}
 
 x-pipeline-role: &pipeline-role
   <<: *role
@@ -801,6 +799,7 @@ services:
     environment:
       <<: *pipeline-environment
       PIPELINE_ID: master-1
+      PIPELINE_INTERVAL_MS: ${PIPELINE_INTERVAL_MS:-}
       PIPELINE_SIDE_ADDRESS: pipeline-master-1:${PIPELINE_MASTER_1_PORT:-50146}
 
   pipeline-master-2:
@@ -811,6 +810,7 @@ services:
     environment:
       <<: *pipeline-environment
       PIPELINE_ID: master-2
+      PIPELINE_INTERVAL_MS: ${PIPELINE_INTERVAL_MS:-}
       PIPELINE_SIDE_ADDRESS: pipeline-master-2:${PIPELINE_MASTER_2_PORT:-50147}
 
   # ── tokenring ─────────────────────────────────────────────────────────────────────────────────

@@ -14,3 +14,10 @@ spec:
       containers:
         - name: role
           image: ensemble/pipeline-master
+          env:
+            - name: PIPELINE_ID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: PIPELINE_REGISTRY
+              value: pipeline-registry-0.pipeline:50141

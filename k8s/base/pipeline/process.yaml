@@ -1,4 +1,4 @@
-# What all processes of the pipeline share: the port for gRPC, and who they are.
+# What all processes of the pipeline share: the port for gRPC, and their own address.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,14 +17,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            - name: PIPELINE_ID
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
             - name: PIPELINE_SIDE_ADDRESS
               value: 0.0.0.0:50141
-            - name: PIPELINE_REGISTRY
-              value: pipeline-registry-0.pipeline:50141
           startupProbe: &probe
             grpc:
               port: 50141

@@ -14,5 +14,11 @@ spec:
         - name: role
           image: ensemble/pipeline-worker
           env:
+            - name: PIPELINE_ID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: PIPELINE_REGISTRY
+              value: pipeline-registry-0.pipeline:50141
             - name: PIPELINE_ADDRESS
               value: $(POD_IP):12351

@@ -18,7 +18,7 @@ use crate::zmtp::{self, Input, Received};
 const TICK: Duration = Duration::from_millis(100);
 /// The lab's client waits only 100 ms for an answer after its line is confirmed, and prints a later
 /// one after its next line. So the confirmation waits for the answer, at most this long.
-const CONFIRMATION_DELAY: Duration = Duration::from_millis(800);
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(1800);
 /// The time for a peer to receive its last messages at shutdown.
 const LINGER: Duration = Duration::from_millis(500);
 /// A connection lets the others run after so many messages.

@@ -1,10 +1,12 @@
 //! `ensemble pipeline …`, in the terminal, the shell and the console.
 
+use anyhow::Context as _;
 use chassis::client::AnyNode;
 use clap::Parser;
-use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table};
+use command::{Cell, Check, Colour, Commands, Failure, File, Run, Session, Table};
 use num_bigint::BigInt;
 use serde_json::json;
+use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 
 use crate::client::Client;
@@ -30,8 +32,11 @@ enum Pipeline {
         /// Encrypt the connection, and check the certificate of the source
         #[arg(long)]
         tls: bool,
-        /// Receive from this process instead, such as the tutorial's
-        #[arg(long, value_name = "HOST:PORT", conflicts_with = "tls")]
+        /// Trust exactly this certificate, such as the tutorial's server.crt
+        #[arg(long, value_name = "FILE", requires = "tls")]
+        trust: Option<File>,
+        /// Receive from this process, such as the tutorial's; the same as --endpoints
+        #[arg(long, value_name = "HOST:PORT")]
         at: Option<String>,
     },
     /// Have a worker square a number
@@ -39,7 +44,7 @@ enum Pipeline {
         /// A whole number of any size
         #[arg(allow_negative_numbers = true)]
         number: BigInt,
-        /// Assign it to this process, such as the tutorial's
+        /// Assign it to this process, such as the tutorial's; the same as --endpoints
         #[arg(long, value_name = "HOST:PORT")]
         at: Option<String>,
     },
@@ -60,23 +65,23 @@ impl Run for Pipeline {
             AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)
         })?;
         match self {
-            Self::Receive { tls, at } => {
-                let number = match at {
-                    Some(address) => receive(&address).await?,
-                    None if tls => receive_by_tls(&registry, session).await?,
-                    None => {
-                        receive(&session.other_address("pipeline-source", "port").await?).await?
-                    }
+            Self::Receive { tls, trust, at } => {
+                let field = if tls { "tls_port" } else { "port" };
+                let is_named = at.is_some() || has_endpoints(session);
+                let address = address(session, at, "pipeline-source", field).await?;
+                let number = if tls {
+                    let registry = (!is_named).then_some(&registry);
+                    receive_by_tls(session, &address, trust, registry).await?
+                } else {
+                    receive(&address, session.deadline()).await.context(address)?
                 };
                 let number = number.to_string();
                 session.answer(&number, json!({ "number": number })).await;
             }
             Self::Assign { number, at } => {
-                let address = match at {
-                    Some(address) => address,
-                    None => session.other_address("pipeline-worker", "port").await?,
-                };
-                let square = master::assign(&address, &number).await?.to_string();
+                let address = address(session, at, "pipeline-worker", "port").await?;
+                let square = master::assign(&address, &number, session.deadline()).await;
+                let square = square.context(address)?.to_string();
                 let json = json!({ "number": number.to_string(), "square": square });
                 session.answer(square, json).await;
             }
@@ -96,18 +101,52 @@ impl Run for Pipeline {
     }
 }
 
-async fn receive_by_tls(registry: &Client, session: &Session) -> Result<BigInt, Failure> {
-    let config = match session.connector().tls() {
-        Some(tls) => tls.client(),
+/// A node that the user named with `--endpoints` has its address as its id.
+fn has_endpoints(session: &Session) -> bool {
+    session.nodes("pipeline").iter().any(|node| node.id == node.address)
+}
+
+/// The address at which a process of this role speaks the tutorial's protocol.
+async fn address(
+    session: &Session,
+    at: Option<String>,
+    role: &str,
+    field: &str,
+) -> Result<String, Failure> {
+    match at {
+        Some(_) if has_endpoints(session) => {
+            Err(Failure::new("--at and --endpoints both name the server").remedy("use one").code(2))
+        }
+        Some(address) => Ok(address),
+        None => session.other_address(role, field).await,
+    }
+}
+
+async fn receive_by_tls(
+    session: &Session,
+    address: &str,
+    trust: Option<File>,
+    registry: Option<&Client>,
+) -> Result<BigInt, Failure> {
+    let config = match (trust, session.connector().tls(), registry) {
+        (Some(file), ..) => tls::trusting(&session.read(&file).await?).context("--trust")?,
+        (None, Some(tls), _) => tls.client(),
         // The source has signed its own certificate, which the registry knows.
-        None => {
+        (None, None, Some(registry)) => {
             let members = registry.members().await?;
-            let certificate = members.iter().find_map(|member| member.labels.get("certificate"));
-            tls::trusting(certificate.ok_or_else(|| Failure::new("no source is registered"))?)?
+            let sources = members.iter().filter(|member| member.role == "source");
+            let source = sources.min_by_key(|member| member.state);
+            let certificate = source.and_then(|member| member.labels.get("certificate"));
+            tls::trusting(certificate.context("no source is registered")?.as_bytes())?
+        }
+        (None, None, None) => {
+            let reason = format!("the certificate of {address} is unknown");
+            return Err(Failure::new(reason).remedy("name its file with --trust server.crt"));
         }
     };
-    let address = session.other_address("pipeline-source", "tls_port").await?;
-    Ok(read_number(tls::connect(&address, config).await?, DIGITS_LIMIT).await?)
+    let receiving = async { read_number(tls::connect(address, config).await?, DIGITS_LIMIT).await };
+    let number = timeout(session.deadline(), receiving).await.context("no number in time");
+    Ok(number.flatten().with_context(|| address.to_owned())?)
 }
 
 /// Shows results as they are reported. A registry that restarts is waited for.
@@ -117,6 +156,10 @@ async fn follow(registry: &Client, session: &Session) -> Result<(), Failure> {
         let mut results = registry.follow(last).await?;
         while let Some(squares) = results.next().await {
             for square in squares {
+                if last > 0 && square.index > last + 1 {
+                    let (first, end) = (last + 1, square.index - 1);
+                    session.progress(format!("results {first} to {end} are no longer kept")).await;
+                }
                 last = square.index;
                 session.answer(&square, &square).await;
             }

@@ -89,8 +89,11 @@ impl Failover {
             let old = square.epoch;
             return Err(format!("epoch {old} is over: {active} is active in epoch {epoch}"));
         }
+        if square.master != active {
+            return Err(format!("{} is not active: {active} is", square.master));
+        }
         match square.index.checked_sub(last) {
-            Some(0) => return Ok(()),
+            Some(0) if self.results.back() == Some(&square) => return Ok(()),
             Some(1) => self.results.push_back(square),
             _ => return Err(format!("result {} does not follow result {last}", square.index)),
         }
@@ -133,6 +136,8 @@ mod tests {
         members.detect_failures(later);
         assert_eq!(failover.elect(&members), None, "it comes back as a standby");
 
+        let later = later + Duration::from_secs(2);
+        assert!(members.renew("a", first, later));
         register(&mut members, "b", later);
         assert_eq!(failover.elect(&members), Some("a"), "b is another process now");
         assert_eq!((failover.epoch, failover.epoch_of("b", second)), (3, 0));
@@ -144,6 +149,10 @@ mod tests {
         let square = |index, epoch| Square { index, epoch, ..Square::default() };
         assert_eq!(failover.report(square(1, 2)), Ok(()));
         assert_eq!(failover.report(square(1, 2)), Ok(()), "the answer was lost");
+        let other = Square { number: "7".into(), ..square(1, 2) };
+        assert!(failover.report(other).is_err(), "it would be lost");
+        let stranger = Square { master: "stranger".into(), ..square(2, 2) };
+        assert!(failover.report(stranger).is_err());
         assert!(failover.report(square(3, 2)).is_err(), "2 is missing");
         assert!(failover.report(square(2, 1)).is_err(), "the epoch is over");
         assert_eq!(failover.results, [square(1, 2)]);

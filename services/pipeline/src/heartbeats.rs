@@ -66,6 +66,7 @@ async fn send(
                 warn!(%error, "heartbeat failed");
                 if let CallError::Rejected(_) = error {
                     *registration = None;
+                    epoch.send_replace(0);
                 }
             }
         }

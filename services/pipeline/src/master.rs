@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use chassis::client::CallError;
 use chassis::telemetry::Telemetry;
 use chassis::{Chassis, Events, Shutdown, Traffic};
@@ -17,22 +17,47 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::client::Client;
-use crate::source::{DIGITS_LIMIT, read_number, receive};
+use crate::source::{DEADLINE, read_number, receive};
 use crate::{Member, Square, State};
 
 /// How long a worker may take before the next one gets the number.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause after all workers have failed to answer.
 const BACKOFF: Duration = Duration::from_millis(200);
 
 /// Assigns a number to the worker at this address, and returns the square.
-pub(crate) async fn assign(address: &str, number: &BigInt) -> anyhow::Result<BigInt> {
-    let assigning = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(format!("{number}\n").as_bytes()).await?;
-        read_number(stream, 2 * DIGITS_LIMIT).await
+///
+/// The answer ends when the connection closes, so a worker that dies can leave half a square. The
+/// remainders of a division by a prime reveal that, as in casting out nines.
+pub(crate) async fn assign(
+    address: &str,
+    number: &BigInt,
+    deadline: Duration,
+) -> anyhow::Result<BigInt> {
+    const PRIME: u64 = (1 << 61) - 1;
+    let square = ask(address, number, deadline).await?;
+    let is_square = (number % PRIME).pow(2) % PRIME == &square % PRIME;
+    ensure!(
+        is_square,
+        "the answer {:.40} is not the square; is this a worker?",
+        square.to_string()
+    );
+    Ok(square)
+}
+
+/// Sends a number to a worker, and returns its answer unchecked.
+pub(crate) async fn ask(
+    address: &str,
+    number: &BigInt,
+    deadline: Duration,
+) -> anyhow::Result<BigInt> {
+    let asking = async {
+        let (mut stream, task) = (TcpStream::connect(address).await?, format!("{number}\n"));
+        stream.write_all(task.as_bytes()).await?;
+        // The margin is for an error message.
+        read_number(stream, 2 * task.len() + 1024).await
     };
-    timeout(PATIENCE, assigning).await.context("no answer in time")?
+    timeout(deadline, asking).await.context("no answer in time")?
 }
 
 /// A master, active or not.
@@ -97,11 +122,14 @@ impl Master {
                 _ = ticks.tick() => (),
             }
             let now = *named.borrow();
-            if now != epoch {
+            // After a rejected result, the registry says whether this master is still active.
+            if now != epoch || (now > 0 && !is_active) {
+                let Ok(members) = self.registry.members().await else { continue };
+                let is_named = members.iter().any(|it| it.id == self.id && it.epoch == now);
                 // No master of an earlier epoch can add a result any more.
                 let Ok(results) = self.registry.results().await else { continue };
                 last = results.last().map_or(0, |square| square.index);
-                (epoch, is_active) = (now, now > 0);
+                (epoch, is_active) = (now, now > 0 && is_named);
                 if is_active {
                     self.events.tell(&format!("goes on after result {last}, in epoch {epoch}"));
                 }
@@ -115,14 +143,19 @@ impl Master {
         }
     }
 
-    /// Takes a number from the source.
+    /// Takes a number from the first source that sends one.
     async fn receive(&mut self) -> Option<BigInt> {
-        let source = self.find("source").await.into_iter().next()?;
-        let number = receive(&source.address).await;
-        let number = number.inspect_err(|error| warn!(source.id, %error, "no number")).ok()?;
-        self.traffic.to(&source.id).count();
-        self.view.send_modify(|view| view.received += 1);
-        Some(number)
+        for source in self.find("source").await {
+            match receive(&source.address, DEADLINE).await {
+                Ok(number) => {
+                    self.traffic.to(&source.id).count();
+                    self.view.send_modify(|view| view.received += 1);
+                    return Some(number);
+                }
+                Err(error) => warn!(source.id, %error, "no number"),
+            }
+        }
+        None
     }
 
     /// Gets the square of a number from a worker and reports it. Returns false if the registry
@@ -158,7 +191,7 @@ impl Master {
             for worker in self.find("worker").await {
                 self.turn += 1;
                 self.traffic.to(&worker.id).count();
-                match assign(&worker.address, number).await {
+                match assign(&worker.address, number, PATIENCE).await {
                     Ok(square) => return (worker.id, square),
                     Err(error) => warn!(worker.id, %error, "the next worker gets the number"),
                 }

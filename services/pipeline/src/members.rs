@@ -47,6 +47,15 @@ pub enum State {
     Failed,
 }
 
+/// Why a process cannot register.
+#[derive(Debug, PartialEq)]
+pub(crate) enum RegisterError {
+    /// There are too many members.
+    Full,
+    /// A live member has its id.
+    IdInUse,
+}
+
 /// All members by their ids.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Members {
@@ -65,16 +74,26 @@ struct Entry {
 }
 
 impl Members {
-    /// Adds a process that has started. Returns the number of its registration, or `None` if there
-    /// are too many members.
-    pub(crate) fn register(&mut self, member: Member, now: Instant) -> Option<u64> {
-        if self.entries.len() >= MEMBERS_LIMIT && !self.entries.contains_key(&member.id) {
-            return None;
+    /// Adds a process that has started. Returns the number of its registration.
+    ///
+    /// It replaces a member with its id only if that one has missed a heartbeat, or has the same
+    /// address, where only one process can listen. So a newcomer cannot displace a live master.
+    pub(crate) fn register(&mut self, member: Member, now: Instant) -> Result<u64, RegisterError> {
+        match self.entries.get(&member.id) {
+            None if self.entries.len() >= MEMBERS_LIMIT => return Err(RegisterError::Full),
+            None => (),
+            Some(Entry { member: holder, heard, .. }) => {
+                let is_alive = now < *heard + Duration::from_millis(holder.ttl_ms.into()) / 2;
+                let has_restarted = !holder.address.is_empty() && holder.address == member.address;
+                if is_alive && !has_restarted {
+                    return Err(RegisterError::IdInUse);
+                }
+            }
         }
         self.registrations += 1;
         let registration = self.registrations;
         self.entries.insert(member.id.clone(), Entry { member, registration, heard: now });
-        Some(registration)
+        Ok(registration)
     }
 
     /// Notes a heartbeat. Returns false if the process must register again.
@@ -90,9 +109,13 @@ impl Members {
             entry.heard = now;
             return true;
         }
+        // These nodes must leave room for masters and workers.
+        if self.entries.len() >= MEMBERS_LIMIT / 2 {
+            return false;
+        }
         let (role, address) = ("node".to_owned(), id.clone());
         let member = Member { id, role, address, ttl_ms: TUTORIAL_TTL_MS, ..Member::default() };
-        self.register(member, now).is_some()
+        self.register(member, now).is_ok()
     }
 
     /// Removes a process that stops.
@@ -160,11 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn process_that_was_replaced_cannot_renew() {
+    fn only_a_silent_process_is_replaced_and_cannot_renew() {
         let (mut members, now) = (Members::default(), Instant::now());
         let member = Member { id: "a".into(), ttl_ms: 1000, ..Member::default() };
         let first = members.register(member.clone(), now).expect("there is room");
         assert!(members.renew("a", first, now));
+        assert_eq!(members.register(member.clone(), now), Err(RegisterError::IdInUse));
+        let now = now + SECOND;
         let second = members.register(member, now).expect("there is room");
         assert!(!members.renew("a", first, now));
         members.deregister("a", first);

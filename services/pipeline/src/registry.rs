@@ -39,6 +39,8 @@ pub(crate) struct Knowledge {
 #[derive(Clone, Debug)]
 pub(crate) struct Registry {
     file: Arc<Path>,
+    /// Keeps a second registry out of the directory.
+    _lock: Arc<fs::File>,
     /// What it knows, and the content of the file.
     knowledge: Arc<Mutex<(Knowledge, String)>>,
     /// Tells watchers that something has changed.
@@ -62,6 +64,12 @@ impl Registry {
     pub(crate) fn open(folder: &str, events: Events, shutdown: Shutdown) -> anyhow::Result<Self> {
         fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {folder}"))?;
         let file = PathBuf::from(folder).join("registry.json");
+        let lock = fs::File::options().create(true).append(true).read(true).clone();
+        let lock = lock.open(file.with_extension("lock"));
+        let lock = lock.with_context(|| format!("cannot write in {folder}"))?;
+        lock.try_lock().with_context(|| {
+            format!("{folder}: another registry uses it; set another PIPELINE_DIRECTORY")
+        })?;
         let text = match fs::read_to_string(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             text => text.with_context(|| format!("cannot read {}", file.display()))?,
@@ -74,7 +82,7 @@ impl Registry {
         };
         let knowledge = Arc::new(Mutex::new((knowledge, text)));
         let changes = watch::Sender::default();
-        Ok(Self { file: file.into(), knowledge, changes, shutdown, events })
+        Ok(Self { file: file.into(), _lock: lock.into(), knowledge, changes, shutdown, events })
     }
 
     /// Changes what the registry knows, looks for failures, and elects a master if one is missing.
@@ -178,13 +186,16 @@ mod tests {
         };
         let (id, role) = ("a".to_owned(), "master".to_owned());
         let master = Member { id, role, ttl_ms: 3_000, ..Member::default() };
-        open().update(|known, now| known.members.register(master, now)).expect("written");
-        let square = Square { index: 1, epoch: 1, ..Square::default() };
+        let registered = open().update(|known, now| known.members.register(master, now));
+        assert_eq!(registered.expect("written"), Ok(1));
+        let square = Square { index: 1, epoch: 1, master: "a".into(), ..Square::default() };
         assert_eq!(
             open().update(|known, _| known.failover.report(square)).expect("written"),
             Ok(())
         );
-        let view = open().view();
+        let (registry, path) = (open(), folder.path().to_str().expect("UTF-8"));
+        assert!(Registry::open(path, Events::default(), Shutdown::default()).is_err(), "locked");
+        let view = registry.view();
         assert_eq!((view.epoch, &*view.active, view.reported), (1, "a", 1));
     }
 }

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use chassis::client::AnyNode;
-use chassis::{Chassis, Environment, Role, Services, Settings as _, Start, Tls};
+use chassis::{Chassis, Role, Services, Settings as _, Tls};
 use tokio::sync::watch;
 
 use crate::client::Client;
@@ -17,112 +17,183 @@ use crate::worker::Worker;
 use crate::{Member, tls};
 
 chassis::settings! {
-    /// The settings of all four roles. Each uses those that it needs.
-    struct Settings from "PIPELINE_" {
-        /// Its unique name, such as `worker-1`.
+    /// The settings of a source.
+    struct SourceSettings from "PIPELINE_" {
+        /// Its unique name; its role and its side address when unset.
         id: Option<String> = "",
-        /// Where a source, a worker or the registry speaks the tutorial's protocol, `host:port`.
+        /// Where it speaks the tutorial's protocol, `host:port`.
         address: String = "127.0.0.1:12345",
-        /// Where a source speaks it by TLS, `host:port`.
+        /// Where it speaks that protocol by TLS, `host:port`.
         tls_address: String = "127.0.0.1:12347",
-        /// Where it serves gRPC, `host:port`: health, metrics, observers, the registry's clients.
-        side_address: String = "127.0.0.1:50141",
-        /// Where the registry serves gRPC, `host:port`. A source or a worker needs none.
+        /// A PEM file with the certificate for that port, such as the tutorial's `server.crt`.
+        certificate: Option<String> = "",
+        /// A PEM file with the key of that certificate.
+        key: Option<String> = "",
+        /// Where it serves gRPC, `host:port`: health, metrics and observers.
+        side_address: String = "127.0.0.1:50142",
+        /// Where the registry serves gRPC, `host:port`.
         registry: Option<String> = "",
-        /// The registry's folder, for what it must not forget.
-        directory: String = "pipeline-data",
-        /// The time from one number of a master to the next, in milliseconds.
+        /// The silence after which the registry takes it for failed, in milliseconds; 3000 when
+        /// unset.
+        ttl_ms: Option<u32> = "",
+    }
+}
+
+chassis::settings! {
+    /// The settings of a worker.
+    struct WorkerSettings from "PIPELINE_" {
+        /// Its unique name; its role and its side address when unset.
+        id: Option<String> = "",
+        /// Where it speaks the tutorial's protocol, `host:port`.
+        address: String = "127.0.0.1:12345",
+        /// Where it serves gRPC, `host:port`: health, metrics and observers.
+        side_address: String = "127.0.0.1:50143",
+        /// Where the registry serves gRPC, `host:port`.
+        registry: Option<String> = "",
+        /// The silence after which the registry takes it for failed, in milliseconds; 3000 when
+        /// unset.
+        ttl_ms: Option<u32> = "",
+        /// The most digits of a number.
+        max_digits: usize = "100000",
+    }
+}
+
+chassis::settings! {
+    /// The settings of a master.
+    struct MasterSettings from "PIPELINE_" {
+        /// Its unique name; its role and its side address when unset.
+        id: Option<String> = "",
+        /// Where it serves gRPC, `host:port`: health, metrics and observers.
+        side_address: String = "127.0.0.1:50146",
+        /// Where the registry serves gRPC, `host:port`.
+        registry: Option<String> = "",
+        /// The silence after which the registry takes it for failed, in milliseconds; 3000 when
+        /// unset.
+        ttl_ms: Option<u32> = "",
+        /// The time from one number to the next, in milliseconds.
         interval_ms: u64 = "1000",
-        /// The silence after which the registry takes this process for failed, in milliseconds.
-        ttl_ms: u32 = "3000",
+    }
+}
+
+chassis::settings! {
+    /// The settings of a registry.
+    struct RegistrySettings from "PIPELINE_" {
+        /// Where it speaks the tutorial's protocol, `host:port`.
+        address: String = "127.0.0.1:12345",
+        /// Where it serves gRPC, `host:port`: its clients, health, metrics and observers.
+        side_address: String = "127.0.0.1:50141",
+        /// The directory for what it must not forget.
+        directory: String = "pipeline-data",
     }
 }
 
 /// Sends random numbers.
-pub static SOURCE: Role = role(
-    "pipeline-source",
-    "Sends a random number to each client that connects, by TCP and by TLS.",
-    |environment| Ok(vec![tcp_address(environment)?, tls_address(environment)?]),
-    |chassis| Box::pin(source(chassis)),
-);
+pub static SOURCE: Role = Role {
+    name: "pipeline-source",
+    about: "Sends a random number to each client that connects, by TCP and by TLS.",
+    variables: (SourceSettings::PREFIX, SourceSettings::VARIABLES),
+    arguments: &[],
+    address: |environment| side_address(&environment.read::<SourceSettings>()?.side_address),
+    other_addresses: |environment| {
+        let settings: SourceSettings = environment.read()?;
+        Ok(vec![tcp_address(&settings.address)?, tls_address(&settings.tls_address)?])
+    },
+    start: |chassis| Box::pin(source(chassis)),
+};
 
 /// Squares numbers.
-pub static WORKER: Role = role(
-    "pipeline-worker",
-    "Answers a number with its square, by TCP.",
-    |environment| Ok(vec![tcp_address(environment)?]),
-    |chassis| Box::pin(worker(chassis)),
-);
+pub static WORKER: Role = Role {
+    name: "pipeline-worker",
+    about: "Answers a number with its square, by TCP.",
+    variables: (WorkerSettings::PREFIX, WorkerSettings::VARIABLES),
+    arguments: &[],
+    address: |environment| side_address(&environment.read::<WorkerSettings>()?.side_address),
+    other_addresses: |environment| {
+        Ok(vec![tcp_address(&environment.read::<WorkerSettings>()?.address)?])
+    },
+    start: |chassis| Box::pin(worker(chassis)),
+};
 
 /// Assigns numbers to workers.
-pub static MASTER: Role = role(
-    "pipeline-master",
-    "Takes numbers from the source, assigns them to workers, and reports the results.",
-    |_| Ok(Vec::new()),
-    |chassis| Box::pin(master(chassis)),
-);
+pub static MASTER: Role = Role {
+    name: "pipeline-master",
+    about: "Takes numbers from the source, assigns them to workers, and reports the results.",
+    variables: (MasterSettings::PREFIX, MasterSettings::VARIABLES),
+    arguments: &[],
+    address: |environment| side_address(&environment.read::<MasterSettings>()?.side_address),
+    other_addresses: |_| Ok(Vec::new()),
+    start: |chassis| Box::pin(master(chassis)),
+};
 
 /// Knows the other processes.
-pub static REGISTRY: Role = role(
-    "pipeline-registry",
-    "Knows which processes are alive, names the active master, and keeps the results.",
-    |environment| Ok(vec![tcp_address(environment)?]),
-    |chassis| Box::pin(registry(chassis)),
-);
+pub static REGISTRY: Role = Role {
+    name: "pipeline-registry",
+    about: "Knows which processes are alive, names the active master, and keeps the results.",
+    variables: (RegistrySettings::PREFIX, RegistrySettings::VARIABLES),
+    arguments: &[],
+    address: |environment| side_address(&environment.read::<RegistrySettings>()?.side_address),
+    other_addresses: |environment| {
+        Ok(vec![tcp_address(&environment.read::<RegistrySettings>()?.address)?])
+    },
+    start: |chassis| Box::pin(registry(chassis)),
+};
 
 /// Every role of the pipeline.
 pub static ROLES: &[&Role] = &[&REGISTRY, &SOURCE, &WORKER, &MASTER];
 
-const fn role(
-    name: &'static str,
-    about: &'static str,
-    other_addresses: fn(&Environment) -> anyhow::Result<Vec<SocketAddr>>,
-    start: fn(Chassis) -> Start,
-) -> Role {
-    let variables = (Settings::PREFIX, Settings::VARIABLES);
-    Role { name, about, variables, arguments: &[], address: side_address, other_addresses, start }
+fn side_address(address: &str) -> anyhow::Result<SocketAddr> {
+    chassis::resolve(address, "PIPELINE_SIDE_ADDRESS")
 }
 
-fn read(environment: &Environment) -> anyhow::Result<Settings> {
-    let settings: Settings = environment.read()?;
-    ensure!(settings.interval_ms > 0, "PIPELINE_INTERVAL_MS=0: at least 1");
-    ensure!(settings.ttl_ms >= 100, "PIPELINE_TTL_MS={}: at least 100", settings.ttl_ms);
-    Ok(settings)
+fn tcp_address(address: &str) -> anyhow::Result<SocketAddr> {
+    chassis::resolve(address, "PIPELINE_ADDRESS")
 }
 
-fn side_address(environment: &Environment) -> anyhow::Result<SocketAddr> {
-    chassis::resolve(&read(environment)?.side_address, "PIPELINE_SIDE_ADDRESS")
-}
-
-fn tcp_address(environment: &Environment) -> anyhow::Result<SocketAddr> {
-    chassis::resolve(&read(environment)?.address, "PIPELINE_ADDRESS")
-}
-
-fn tls_address(environment: &Environment) -> anyhow::Result<SocketAddr> {
-    chassis::resolve(&read(environment)?.tls_address, "PIPELINE_TLS_ADDRESS")
+fn tls_address(address: &str) -> anyhow::Result<SocketAddr> {
+    chassis::resolve(address, "PIPELINE_TLS_ADDRESS")
 }
 
 /// What the registry learns of a process, and the client that tells it.
-fn member(chassis: &Chassis, role: &str) -> anyhow::Result<(Member, Option<Client>)> {
-    let Settings { id, address, ttl_ms, registry, .. } = read(&chassis.environment)?;
+fn member(
+    chassis: &Chassis,
+    role: &str,
+    id: Option<String>,
+    registry: Option<String>,
+    ttl_ms: Option<u32>,
+) -> anyhow::Result<(Member, Option<Client>)> {
+    ensure!(
+        ttl_ms.is_none() || registry.is_some(),
+        "PIPELINE_TTL_MS has no effect without a registry; set PIPELINE_REGISTRY too"
+    );
+    let ttl_ms = ttl_ms.unwrap_or(3000);
+    ensure!((100..=86_400_000).contains(&ttl_ms), "PIPELINE_TTL_MS={ttl_ms}: use 100 to 86400000");
     let client =
         |address| AnyNode::new(chassis.connector.clone(), &[address], DEADLINE).map(Client);
-    let (id, role) = (id.unwrap_or_else(|| role.to_owned()), role.to_owned());
-    let member = Member { id, role, address, ttl_ms, ..Member::default() };
+    let id = id.unwrap_or_else(|| format!("{role}@{}", chassis.address));
+    let member = Member { id, role: role.to_owned(), ttl_ms, ..Member::default() };
     Ok((member, registry.map(client).transpose()?))
 }
 
 async fn source(chassis: Chassis) -> anyhow::Result<()> {
-    let (mut member, registry) = member(&chassis, "source")?;
-    let address = tcp_address(&chassis.environment)?;
-    let tls_address = tls_address(&chassis.environment)?;
+    let settings: SourceSettings = chassis.environment.read()?;
+    let (mut member, registry) =
+        member(&chassis, "source", settings.id, settings.registry, settings.ttl_ms)?;
+    let address = tcp_address(&settings.address)?;
+    let tls_address = tls_address(&settings.tls_address)?;
+    member.address = settings.address;
     let source = Source::new(address.port(), tls_address.port());
     let sender = source.clone();
     let tcp = chassis.listen_tcp(address, move |stream, _| sender.clone().send(stream)).await?;
 
-    let (own, certificate) = tls::self_signed()?;
+    let folder = chassis.connector.tls().filter(|_| settings.certificate.is_none()).cloned();
+    let (own, certificate) = match (settings.certificate, settings.key) {
+        (None, None) => tls::self_signed()?,
+        (Some(certificate), Some(key)) => tls::from_files(&certificate, &key)
+            .with_context(|| format!("PIPELINE_CERTIFICATE={certificate} PIPELINE_KEY={key}"))?,
+        _ => bail!("set both PIPELINE_CERTIFICATE and PIPELINE_KEY, or neither"),
+    };
     member.labels.insert("certificate".to_owned(), certificate);
-    let (sender, folder) = (source.clone(), chassis.connector.tls().cloned());
+    let sender = source.clone();
     let tls = chassis.listen_tcp(tls_address, move |stream, _| {
         let config = folder.as_ref().map_or_else(|| own.clone(), Tls::open_server);
         sender.clone().send_by_tls(stream, config)
@@ -136,9 +207,12 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
 }
 
 async fn worker(chassis: Chassis) -> anyhow::Result<()> {
-    let (member, registry) = member(&chassis, "worker")?;
-    let address = tcp_address(&chassis.environment)?;
-    let worker = Worker::new(address.port());
+    let settings: WorkerSettings = chassis.environment.read()?;
+    let (mut member, registry) =
+        member(&chassis, "worker", settings.id, settings.registry, settings.ttl_ms)?;
+    let address = tcp_address(&settings.address)?;
+    member.address = settings.address;
+    let worker = Worker::new(address.port(), settings.max_digits);
     let server = worker.clone();
     let work = chassis.listen_tcp(address, move |stream, _| server.clone().serve(stream)).await?;
     let (id, epoch) = (member.id.clone(), watch::Sender::default());
@@ -147,22 +221,23 @@ async fn worker(chassis: Chassis) -> anyhow::Result<()> {
 }
 
 async fn master(chassis: Chassis) -> anyhow::Result<()> {
-    let (mut member, registry) = member(&chassis, "master")?;
-    // It serves nobody.
-    member.address.clear();
+    let settings: MasterSettings = chassis.environment.read()?;
+    ensure!(settings.interval_ms > 0, "PIPELINE_INTERVAL_MS=0: use at least 1");
+    let (member, registry) =
+        member(&chassis, "master", settings.id, settings.registry, settings.ttl_ms)?;
     let client = registry.clone().context("PIPELINE_REGISTRY: a master needs the registry")?;
     let master = Master::new(&chassis, &member.id, client);
     let (id, view, epoch) = (member.id.clone(), master.view.subscribe(), watch::Sender::default());
-    let pause = Duration::from_millis(read(&chassis.environment)?.interval_ms);
+    let pause = Duration::from_millis(settings.interval_ms);
     let work = master.work(epoch.subscribe(), pause, chassis.shutdown.clone());
     let work = send_during(work, registry, member, epoch);
     chassis.serve_view_beside(&id, Services::default(), move || view.borrow().clone(), work).await
 }
 
 async fn registry(chassis: Chassis) -> anyhow::Result<()> {
-    let folder = read(&chassis.environment)?.directory;
+    let RegistrySettings { directory: folder, address, .. } = chassis.environment.read()?;
     let registry = Registry::open(&folder, chassis.events.clone(), chassis.shutdown.clone())?;
-    let (address, server) = (tcp_address(&chassis.environment)?, registry.clone());
+    let (address, server) = (tcp_address(&address)?, registry.clone());
     let tcp = chassis.listen_tcp(address, move |stream, from| server.clone().hear(stream, from));
     let (tcp, services, shown) = (tcp.await?, registry.services(), registry.clone());
     let work = async { tokio::join!(tcp, registry.look_for_failures()).0 };

@@ -18,11 +18,14 @@ use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status};
 
+use crate::members::RegisterError;
 use crate::registry::{Knowledge, Registry};
 use crate::source::DEADLINE;
 
 /// The most bytes of a message: a number, its square, and what belongs to them.
 const MESSAGE_LIMIT: usize = 64 << 10;
+/// The most bytes of a member's texts, so that the list of all members fits into one message.
+const MEMBER_BYTES: usize = 2048;
 
 impl Registry {
     pub(crate) fn services(&self) -> Services {
@@ -61,9 +64,18 @@ impl MembershipService for Registry {
         if !(100..=86_400_000).contains(&member.ttl_ms) {
             return Err(invalid("member.ttl_ms", "100 to 86,400,000"));
         }
+        let labels = member.labels.iter().map(|(name, value)| name.len() + value.len() + 8);
+        if member.role.len() + member.address.len() + labels.sum::<usize>() > MEMBER_BYTES {
+            return Err(invalid("member", "at most 2,048 bytes of role, address and labels"));
+        }
         let id = member.id.clone();
         let registration = self.write(|known, now| known.members.register(member.into(), now))?;
-        let registration = registration.ok_or_else(|| exhausted("too many members", DEADLINE))?;
+        let registration = registration.map_err(|error| match error {
+            RegisterError::Full => exhausted("too many members", DEADLINE),
+            RegisterError::IdInUse => Status::already_exists(format!(
+                "a live process has the id {id}; set another PIPELINE_ID, or wait until it fails"
+            )),
+        })?;
         let epoch = self.read(|known| known.failover.epoch_of(&id, registration));
         Ok(Response::new(RegisterResponse { registration, epoch }))
     }

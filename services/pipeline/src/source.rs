@@ -19,7 +19,7 @@ use crate::tls;
 
 /// How long a client and a server may take for one message.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(5);
-/// The most digits of a number.
+/// The most digits of a number from a source.
 pub(crate) const DIGITS_LIMIT: usize = 10_000;
 
 /// Sends numbers. Clones share their view.
@@ -66,9 +66,9 @@ impl Source {
 }
 
 /// Receives the number that the process at this address sends.
-pub(crate) async fn receive(address: &str) -> anyhow::Result<BigInt> {
+pub(crate) async fn receive(address: &str, deadline: Duration) -> anyhow::Result<BigInt> {
     let receiving = async { read_number(TcpStream::connect(address).await?, DIGITS_LIMIT).await };
-    timeout(DEADLINE, receiving).await.context("no number in time")?
+    timeout(deadline, receiving).await.context("no number in time")?
 }
 
 /// Reads a number until the other side closes the connection.
@@ -76,12 +76,16 @@ pub(crate) async fn read_number(
     stream: impl AsyncRead + Unpin,
     limit: usize,
 ) -> anyhow::Result<BigInt> {
-    let mut text = String::new();
-    match stream.take(limit as u64 + 1).read_to_string(&mut text).await {
+    // Bytes, because `read_to_string` discards what it has read when an error follows.
+    let mut text = Vec::new();
+    match stream.take(limit as u64 + 1).read_to_end(&mut text).await {
         // Python closes a TLS connection without saying so, which is an error here.
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error)?,
         Ok(_) | Err(_) => (),
     }
     ensure!(text.len() <= limit, "a number of more than {limit} digits");
-    text.trim().parse().map_err(|_| anyhow!("not a number: {:.80}", format!("{:?}", text.trim())))
+    let text = String::from_utf8_lossy(&text);
+    text.trim()
+        .parse()
+        .map_err(|_| anyhow!("the answer is not a number: {:.160}", format!("{:?}", text.trim())))
 }

@@ -4,9 +4,13 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme,
+};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
@@ -26,6 +30,22 @@ pub(crate) fn self_signed() -> anyhow::Result<(Arc<ServerConfig>, String)> {
     Ok((Arc::new(config), made.cert.pem()))
 }
 
+/// Like [`self_signed`], with the PEM files that the tutorial's `openssl` command makes.
+pub(crate) fn from_files(
+    certificate: &str,
+    key: &str,
+) -> anyhow::Result<(Arc<ServerConfig>, String)> {
+    let pem = std::fs::read_to_string(certificate)?;
+    let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>()?;
+    let key = PrivateKeyDer::from_pem_file(key)?;
+    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key)?;
+    // Only the first certificate is published, because the file may contain the key too.
+    const END: &str = "-----END CERTIFICATE-----";
+    let first = pem.find("-----BEGIN CERTIFICATE-----").zip(pem.find(END));
+    let first = first.and_then(|(start, end)| pem.get(start..end + END.len()));
+    Ok((Arc::new(config), first.context("no certificate")?.to_owned()))
+}
+
 /// The server's side of the handshake.
 pub(crate) async fn accept(
     stream: TcpStream,
@@ -35,11 +55,58 @@ pub(crate) async fn accept(
 }
 
 /// The configuration of a client that trusts this certificate alone.
-pub(crate) fn trusting(certificate: &str) -> anyhow::Result<Arc<ClientConfig>> {
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(certificate.as_bytes())?)?;
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    Ok(Arc::new(config))
+pub(crate) fn trusting(certificate: &[u8]) -> anyhow::Result<Arc<ClientConfig>> {
+    let certificate = CertificateDer::from_pem_slice(certificate).context("no PEM certificate")?;
+    let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
+    let verifier = Arc::new(PinnedCertificate { certificate, algorithms });
+    let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+    Ok(Arc::new(config.with_no_client_auth()))
+}
+
+/// Accepts a server that has exactly this certificate and its key. The usual check rejects the
+/// tutorial's certificate, because `openssl req -x509` marks it as that of an authority.
+#[derive(Debug)]
+struct PinnedCertificate {
+    certificate: CertificateDer<'static>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for PinnedCertificate {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        match *certificate == self.certificate {
+            true => Ok(ServerCertVerified::assertion()),
+            false => Err(CertificateError::UnknownIssuer.into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
 }
 
 /// The client's side of the handshake.
@@ -48,8 +115,5 @@ pub(crate) async fn connect(
     config: Arc<ClientConfig>,
 ) -> anyhow::Result<client::TlsStream<TcpStream>> {
     let name = ServerName::try_from(NAME)?;
-    let connecting = async {
-        TlsConnector::from(config).connect(name, TcpStream::connect(address).await?).await
-    };
-    Ok(timeout(DEADLINE, connecting).await.context("no TLS in time")??)
+    Ok(TlsConnector::from(config).connect(name, TcpStream::connect(address).await?).await?)
 }

@@ -7,9 +7,10 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::source::{DEADLINE, DIGITS_LIMIT};
+use crate::source::DEADLINE;
 
 /// How long a client may take to send the first digit, so that a person can type it.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -26,6 +27,7 @@ pub(crate) struct Worker(watch::Sender<View>);
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct View {
     port: u16,
+    max_digits: usize,
     /// Numbers answered since the start.
     squared: u64,
     /// Requests that were no number.
@@ -33,21 +35,30 @@ pub(crate) struct View {
 }
 
 impl Worker {
-    pub(crate) fn new(port: u16) -> Self {
-        Self(watch::Sender::new(View { port, ..View::default() }))
+    pub(crate) fn new(port: u16, max_digits: usize) -> Self {
+        Self(watch::Sender::new(View { port, max_digits, ..View::default() }))
     }
 
     /// Answers one number with its square, and closes the connection.
     pub(crate) async fn serve(self, mut stream: TcpStream) {
-        let task = read_task(&mut stream).await;
-        let square = square(&task);
+        let square = match read_task(&mut stream, self.view().max_digits).await {
+            // On another thread, so that a long number delays neither heartbeats nor other clients.
+            Ok(task) => spawn_blocking(move || square(&task)).await.expect("it does not panic"),
+            Err(error) => Err(error),
+        };
         self.0.send_modify(|view| match square {
             Ok(_) => view.squared += 1,
             Err(_) => view.rejected += 1,
         });
         let answer = square.unwrap_or_else(|error| format!("{error}\n"));
+        let answering = async {
+            stream.write_all(answer.as_bytes()).await?;
+            stream.shutdown().await?;
+            // Closing with unread input would reset the connection, and could destroy the answer.
+            tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        };
         // If this fails, the master asks another worker.
-        let _ = timeout(DEADLINE, stream.write_all(answer.as_bytes())).await;
+        let _ = timeout(DEADLINE, answering).await;
     }
 
     pub(crate) fn view(&self) -> View {
@@ -57,30 +68,44 @@ impl Worker {
 
 /// Answers a number, or says what is wrong with it.
 pub(crate) fn square(task: &str) -> Result<String, String> {
-    if task.len() > DIGITS_LIMIT {
-        return Err(format!("a number of more than {DIGITS_LIMIT} digits"));
-    }
     match task.parse::<BigInt>() {
         Ok(number) => Ok((&number * &number).to_string()),
-        Err(_) => Err(format!("{task:?} is not a number: send decimal digits, such as 12")),
+        Err(_) => {
+            let shown = format!("{task:.40}");
+            Err(format!("{shown:?} is not a number: send decimal digits, such as 12"))
+        }
     }
 }
 
-/// Reads until a line break, the end of the stream, or silence.
-async fn read_task(stream: &mut TcpStream) -> String {
+/// Reads until a line break, the end of the stream, or silence. A number that may be incomplete is
+/// an error, because its square would be wrong.
+async fn read_task(stream: &mut TcpStream, max_digits: usize) -> Result<String, String> {
+    let too_long = || format!("the number has more digits than PIPELINE_MAX_DIGITS={max_digits}");
     let mut text = Vec::new();
-    loop {
-        let patience = match text.len() {
+    while !text.ends_with(b"\n") {
+        // The margin is for a sign and spaces.
+        if text.len() > max_digits.saturating_add(ONE_PIECE) {
+            return Err(too_long());
+        }
+        let is_short = (1..=ONE_PIECE).contains(&text.len());
+        let silence = match text.len() {
             0 => PATIENCE,
-            1..=ONE_PIECE => SILENCE,
+            _ if is_short => SILENCE,
             _ => DEADLINE,
         };
-        let read = timeout(patience, stream.read_buf(&mut text)).await;
-        let goes_on = matches!(read, Ok(Ok(1..))) && !text.ends_with(b"\n");
-        if !goes_on || text.len() > DIGITS_LIMIT {
-            return String::from_utf8_lossy(&text).trim().to_owned();
+        match timeout(silence, stream.read_buf(&mut text)).await {
+            Ok(Ok(0)) => break,
+            Ok(Ok(_)) => (),
+            Err(_) if is_short => break,
+            Ok(Err(_)) | Err(_) => {
+                return Err("no complete number arrived: end it with a line break".to_owned());
+            }
         }
     }
+    if text.iter().filter(|byte| byte.is_ascii_digit()).count() > max_digits {
+        return Err(too_long());
+    }
+    Ok(String::from_utf8_lossy(&text).trim().to_owned())
 }
 
 #[cfg(test)]
@@ -95,7 +120,7 @@ mod tests {
         {
             assert_eq!(square(task).as_deref(), Ok(expected));
         }
-        for task in ["", "five", "1.5", "1 2", &"1".repeat(DIGITS_LIMIT + 1)] {
+        for task in ["", "five", "1.5", "1 2"] {
             assert!(square(task).is_err(), "{task}");
         }
     }

@@ -62,7 +62,7 @@ async fn assign(mut client: Client) -> Result<(), Failure> {
         let number = number(&input).unwrap_or_default();
         let worker = workers.choose(&mut client.random).expect("there is at least one");
         let call = client.begin(operation, input);
-        match master::assign(worker, &number).await {
+        match master::ask(worker, &number, master::PATIENCE).await {
             Ok(square) => call.answered(square.to_string()),
             // A worker remembers nothing.
             Err(error) => call.failed(format!("{error:#}")),

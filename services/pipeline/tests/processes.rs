@@ -43,16 +43,21 @@ impl Node {
     /// Starts a process that registers at this address, and may keep something in this folder.
     fn start(binary: &str, id: &str, registry: &str, folder: &TempDir) -> Self {
         let [address, tls_address, side] = [(); 3].map(|()| free_address());
-        let variables = [
-            ("PIPELINE_ID", id.to_owned()),
-            ("PIPELINE_ADDRESS", address.clone()),
-            ("PIPELINE_TLS_ADDRESS", tls_address.clone()),
-            ("PIPELINE_SIDE_ADDRESS", side.clone()),
-            ("PIPELINE_REGISTRY", registry.to_owned()),
-            ("PIPELINE_DIRECTORY", folder.path().display().to_string()),
-            ("PIPELINE_INTERVAL_MS", "10".to_owned()),
-            ("PIPELINE_TTL_MS", TTL_MS.to_string()),
-        ];
+        let mut variables = vec![("PIPELINE_SIDE_ADDRESS", side.clone())];
+        if binary == REGISTRY {
+            variables.push(("PIPELINE_DIRECTORY", folder.path().display().to_string()));
+        } else {
+            variables.push(("PIPELINE_ID", id.to_owned()));
+            variables.push(("PIPELINE_REGISTRY", registry.to_owned()));
+            variables.push(("PIPELINE_TTL_MS", TTL_MS.to_string()));
+        }
+        variables.push(match binary {
+            MASTER => ("PIPELINE_INTERVAL_MS", "10".to_owned()),
+            _ => ("PIPELINE_ADDRESS", address.clone()),
+        });
+        if binary == SOURCE {
+            variables.push(("PIPELINE_TLS_ADDRESS", tls_address.clone()));
+        }
         Self { process: Process::start(binary, variables), address, tls_address, side }
     }
 
@@ -172,8 +177,23 @@ async fn programs_of_the_tutorial_and_commands_are_served() {
     assert_eq!(assign(&worker.address, "five"), error);
     assert_eq!(worker.run("assign -12").await.text, "144\n");
 
+    let padded = format!("{}{}\n", " ".repeat(500), "7".repeat(300_000));
+    assert!(assign(&worker.address, &padded).contains("PIPELINE_MAX_DIGITS=100000"));
+    let wrong = shell.fail(&format!("assign 12 --at {}", source.address), 1).await;
+    assert!(wrong.starts_with(&source.address), "a random number is no square: {wrong}");
+
+    let file = pipeline.folder.path().join("server.crt");
+    let trusting = format!("receive --tls --at {} --trust {}", source.tls_address, file.display());
+    fs::write(&file, certificate).expect("written");
+    assert!(is_number(&shell.succeed(&trusting).await.text));
+    let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
+    fs::write(&file, other.cert.pem()).expect("written");
+    assert!(shell.fail(&trusting, 1).await.contains("certificate"));
+
     let master = pipeline.add(MASTER, "master");
     pipeline.results(|results| !results.is_empty()).await;
+    let twin = pipeline.add(MASTER, "master").process;
+    until(&twin, async || twin.log().contains("set another PIPELINE_ID").then_some(())).await;
     assert_eq!(pipeline.registry.run("members").await.json[0][1]["epoch"], 1);
     assert!(pipeline.registry.run("results").await.text.starts_with("1: "));
     let checked = master.run("check --during 0.5").await;
@@ -231,4 +251,24 @@ async fn worker_that_answers_late_gets_later_numbers() {
     for Square { index, number, .. } in pipeline.client.results().await.expect("it answers") {
         assert_eq!(number, index.to_string());
     }
+}
+
+#[tokio::test]
+async fn tls_sender_that_closes_without_notice_is_understood() {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("server.crt");
+    fs::write(&file, made.cert.pem()).expect("written");
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = config.with_single_cert(vec![made.cert.der().clone()], key).expect("a key");
+    let sender = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = sender.local_addr().expect("an address").to_string();
+    thread::spawn(move || {
+        let connection = rustls::ServerConnection::new(Arc::new(config)).expect("a configuration");
+        let mut stream = StreamOwned::new(connection, sender.accept().expect("a receiver").0);
+        stream.write_all(b"42").and_then(|()| stream.flush()).expect("sent");
+    });
+    let line = format!("receive --tls --at {address} --trust {}", file.display());
+    assert_eq!(Shell::new(&pipeline::COMMANDS, &[address]).succeed(&line).await.text, "42\n");
 }

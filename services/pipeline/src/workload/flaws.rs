@@ -134,7 +134,11 @@ fn report(
     if broken == Some(Rule::RejectOldEpochs) {
         (result.index, result.epoch) = (known.failover.last() + 1, known.failover.epoch);
     }
-    if known.failover.report(result.clone()).is_err() {
+    let mut checked = result.clone();
+    if broken == Some(Rule::RejectOldEpochs) {
+        checked.master = known.failover.active().to_owned();
+    }
+    if known.failover.report(checked).is_err() {
         master.epoch = 0;
         return None;
     }
