@@ -20,8 +20,8 @@ use crate::{Chassis, Shutdown, Switch};
 const WORDS_FILE: &str = "words.txt";
 const DEFAULT_WORDS: &str = "apple bridge cloud drum eagle forest glass honey";
 
-/// Parses `{"l1": "host:port", …}`, or the same as a list, `l1=host:port,…`. The first machine has
-/// the id 1.
+/// Parses `{"l1": "host:port", …}`, or the same as a list, `l1=host:port,…`. The first machine
+/// has the id 1.
 ///
 /// # Errors
 ///

@@ -1,12 +1,12 @@
 //! Tells the nodes of one installation from those of another, without a setting or a disk.
 //!
-//! An installation consists of the nodes that name each other in their settings, directly or through
-//! other nodes. An address alone proves nothing, because another installation may get it later.
+//! An installation consists of the nodes that name each other in their settings, directly or
+//! through other nodes. An address alone proves nothing, because another installation may get it later.
 //!
 //! - The *fingerprint* of a node is a hash of its own address and its seeds, so a restart keeps it.
 //! - Linked nodes share all fingerprints that they know. Nodes with a common one belong together.
-//! - Without a common fingerprint, a node may *join* one of its seeds, but only once: a process that
-//!   answers there later with unknown settings belongs to another installation.
+//! - Without a common fingerprint, a node may *join* one of its seeds, but only once: a process
+//!   that answers there later with unknown settings belongs to another installation.
 //!
 //! A process with the id, the address and the seeds of an earlier one counts as its restart. Only
 //! the name of the cluster separates installations that agree in all of these.
