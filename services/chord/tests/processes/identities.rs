@@ -29,7 +29,7 @@ async fn full_ring_rejects_another_node() {
 
 #[tokio::test]
 async fn only_one_process_has_an_address() {
-    let mut ring = Ring::of(8, 2).await;
+    let ring = Ring::of(8, 2).await;
     let log = Process::start(NODE, ring.variables(1)).refused(PATIENCE).await;
     // A registration would have taken the id from the first process.
     assert!(log.contains("another process uses this port") && !log.contains("registered"), "{log}");
