@@ -107,7 +107,9 @@ async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> R
             rest.extend_from_slice(&input);
             let line_end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             let end = if input.is_empty() { rest.len() } else { line_end };
-            let text = String::from_utf8_lossy(&rest[..end]).into_owned();
+            let text = String::from_utf8(rest[..end].to_vec()).map_err(|_| {
+                Failure::new("the input is not UTF-8").remedy("convert it, for example with iconv")
+            })?;
             rest.drain(..end);
             let lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);
             author.send(&lines.collect::<Vec<_>>()).await?;

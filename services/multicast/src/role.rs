@@ -5,11 +5,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::channel::is_address;
+use chassis::course::{Prompt, Words, print};
 use chassis::peers::{Identity, Peer, Peers};
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, Multicast};
 use protocol::NodeId;
 
+use crate::client::Client;
 use crate::service::{NodeList, Service};
 
 /// More nodes make each message slower, because all of them acknowledge it.
@@ -32,6 +34,9 @@ chassis::settings! {
         heartbeat_ms: u64 = "100",
         /// A node that is silent for this long is removed from the group, in milliseconds.
         suspect_ms: u64 = "500",
+        /// Mean time between two random words that this node sends, in milliseconds; 0 for none. If
+        /// unset, a node with a file of peers asks in the terminal.
+        word_ms: Option<u64> = "",
     }
 }
 
@@ -105,9 +110,53 @@ fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
     Ok(nodes.into_values().collect())
 }
 
+/// Sends random words and prints all messages, like the course's program.
+fn generate_words(chassis: &Chassis, settings: &Settings, me: &Peer) -> anyhow::Result<()> {
+    let address = std::slice::from_ref(&me.address);
+    let node =
+        chassis::client::AnyNode::new(chassis.connector.clone(), address, Duration::from_secs(10));
+    let client = Client(node?);
+    let mut prompt = None;
+    if settings.nodes.is_none() && settings.word_ms.is_none() {
+        prompt = Prompt::open(chassis);
+    }
+    if prompt.is_some() {
+        print(format_args!("Running on {}@{}.", me.name, me.address));
+        let mut watch = client.watch(0);
+        tokio::spawn(async move {
+            // An error means that the group is incomplete. The next call waits again.
+            loop {
+                for post in watch.next().await.map(|batch| batch.posts).unwrap_or_default() {
+                    post.texts
+                        .iter()
+                        .for_each(|it| print(format_args!("{} says: {it}", post.name)));
+                }
+            }
+        });
+    } else if settings.word_ms.unwrap_or(0) == 0 {
+        return Ok(());
+    }
+    let mut words = Words::new(Duration::from_millis(settings.word_ms.unwrap_or(1_000)))?;
+    let mut author = client.author(&me.name);
+    tokio::spawn(async move {
+        if let Some(prompt) = &mut prompt
+            && !prompt.ask("Start generating words? y/n").await.is_ok_and(|answer| answer == "y")
+        {
+            return;
+        }
+        loop {
+            if let Err(error) = author.send(&[words.next().await]).await {
+                print(format_args!("a word was not confirmed: {error}"));
+            }
+        }
+    });
+    Ok(())
+}
+
 async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
     let (me, nodes) = check_settings(&settings)?;
+    generate_words(&chassis, &settings, &me)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let protocol = Multicast::new(Config {
         me: me.id,
