@@ -1,7 +1,8 @@
 //! Tells the nodes of one installation from those of another, without a setting or a disk.
 //!
 //! An installation consists of the nodes that name each other in their settings, directly or
-//! through other nodes. An address alone proves nothing, because another installation may get it later.
+//! through other nodes. An address alone proves nothing, because another installation may get
+//! it later.
 //!
 //! - The *fingerprint* of a node is a hash of its own address and its seeds, so a restart keeps it.
 //! - Linked nodes share all fingerprints that they know. Nodes with a common one belong together.
