@@ -2,7 +2,7 @@
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `queue.rs` | which worker does which request, and what happens when it fails; without any I/O |
+//! | `queue.rs` | which worker does which request, also when one fails; without any I/O |
 //! | `router.rs` | the five sockets of the broker, and where each message goes |
 //! | `lab.rs`, `topics.rs` | how the lab's answers find their requests, and subscriptions |
 //! | `server.rs`, `outbox.rs` | the connections, and what waits for a slow peer |
