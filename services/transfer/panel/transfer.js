@@ -74,7 +74,8 @@ class Row {
     this.facts.textContent =
       `${bytes(done)} of ${bytes(size)} · ${bytes(view.rate)}/s · window ${bytes(view.window)}, ` +
       `${bytes(view.in_flight)} in flight · round trip ${number(view.round_trip_us) / 1000} ms · ` +
-      `${count(view.lost)} of ${count(view.sent)} packets lost`;
+      `${count(view.lost)} of ${count(view.sent)} packets lost` +
+      (number(view.datagram) > 0 ? ` · datagrams of ${number(view.datagram)} bytes` : "");
     this.draw();
   }
 

@@ -1,21 +1,23 @@
 //! `ensemble transfer …`, in the terminal and the shell. Only `list` and `check` work in the
 //! console, since the others use files of their user.
 
-use std::fs::File;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use chassis::channel::is_address;
 use clap::Parser;
+use command::bytes::shown;
 use command::{Check, Commands, Failure, Run, Secret, Session, Table};
 use serde_json::json;
 use tokio::sync::mpsc;
 use transfer_protocol::View;
 
 use crate::PANEL;
-use crate::client::{Client, Watch};
+use crate::client::{Addresses, Client, GetOptions, Kind, Summary, Watch};
 use crate::role::check_key;
+use crate::source::spool;
 
 /// The commands of the file transfer.
 pub static COMMANDS: Commands = Commands::of::<Transfer>();
@@ -33,21 +35,22 @@ const BAR: usize = 24;
 Examples:
   ensemble transfer put notes.txt
   ensemble transfer put *.jpg 10.0.0.7:12300 --limit 20M
+  ensemble transfer put photos 10.0.0.7:12300/backup/
   pg_dump shop | ensemble transfer put - 10.0.0.7:12300/shop.sql
   ensemble transfer list
   ensemble transfer get notes.txt --into /tmp --resume"
 )]
 enum Transfer {
-    /// Send files
+    /// Send files and directories, with their modes and times
     Put {
-        /// The files, `-` for standard input; then where to, as HOST:PORT or HOST:PORT/NAME
-        /// [default: the server that runs here]
+        /// The files, `-` for standard input; then where to, as HOST:PORT, HOST:PORT/NAME or
+        /// HOST:PORT/DIRECTORY/ [default: the server that runs here]
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
         #[command(flatten)]
         options: Options,
     },
-    /// Receive files
+    /// Receive files and directories, with their modes and times
     Get {
         /// Their names, or HOST:PORT/NAME
         #[arg(required = true, value_name = "NAME")]
@@ -55,13 +58,16 @@ enum Transfer {
         /// The folder to write to
         #[arg(long, value_name = "FOLDER", default_value = ".")]
         into: PathBuf,
+        /// Replace local files that are different
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         options: Options,
     },
     /// List the files of a server
     List {
-        /// Where the server is, as HOST:PORT [default: the server that runs here]
-        server: Option<String>,
+        /// HOST:PORT, a directory, or HOST:PORT/DIRECTORY [default: the server that runs here]
+        place: Option<String>,
         /// A file with the key [default: the variable TRANSFER_KEY]
         #[arg(long, value_name = "FILE")]
         key: Option<Secret>,
@@ -85,45 +91,129 @@ struct Options {
 impl Run for Transfer {
     async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
-            Self::Put { mut files, options } => {
-                let target = files.pop_if(|last| !last.exists() && split(last).is_some());
-                let (server, name) = target.as_deref().and_then(split).unzip();
-                let name = name.flatten();
-                if files.is_empty() || (name.is_some() && files.len() > 1) {
-                    return Err(Failure::new("one file for each name, and at least one file"));
-                }
-                let client = connect(session, server, options.limit, options.key.as_ref()).await?;
-                for path in files {
-                    put(session, client.clone(), &path, name.clone(), options.resume).await?;
-                }
+            Self::Put { files, options } => put(session, files, &options).await,
+            Self::Get { names, into, force, options } => {
+                get(session, &names, &into, force, &options).await
             }
-            Self::Get { names, into, options } => {
-                for name in names {
-                    let (server, name) = match split(Path::new(&name)) {
-                        Some((server, Some(name))) => (Some(server), name),
-                        Some((_, None)) | None => (None, name),
-                    };
-                    let client =
-                        connect(session, server, options.limit, options.key.as_ref()).await?;
-                    let (into, wanted) = (into.clone(), name.clone());
-                    let work =
-                        move |watch: Watch<'_>| client.get(&wanted, &into, options.resume, watch);
-                    report(session, "received", &name, work).await?;
-                }
-            }
-            Self::List { server, key } => {
-                let client = connect(session, server, None, key.as_ref()).await?;
-                let files = tokio::task::spawn_blocking(move || client.list()).await??;
-                let mut table = Table::new(["NAME", "SIZE"]);
-                files
-                    .iter()
-                    .for_each(|file| table.row([(&file.name).into(), size(file.size).into()]));
-                session.answer(table, files).await;
-            }
-            Self::Check(check) => check.run(session, &PANEL).await?,
+            Self::List { place, key } => list(session, &place.unwrap_or_default(), key).await,
+            Self::Check(check) => check.run(session, &PANEL).await,
         }
-        Ok(())
     }
+}
+
+async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> Result<(), Failure> {
+    let target = paths.pop_if(|last| !last.exists() && split(last).is_some());
+    let (server, target) = target.as_deref().and_then(split).unzip();
+    let target = target.flatten().unwrap_or_default();
+    if paths.is_empty() {
+        return Err(Failure::new("there is no file to send").remedy("name it before the address"));
+    }
+    let names = paths.iter().map(|path| name_at_server(path, &target));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
+    refuse_duplicates(names.iter().map(String::as_str))?;
+    let (client, resume) = (options.connect(session, server).await?, options.resume);
+    let mut skipped = Vec::new();
+    for (path, name) in paths.into_iter().zip(names) {
+        let is_input = path == Path::new("-");
+        if is_input && session.is_shell() {
+            return Err(Failure::new("the shell reads its commands from standard input"));
+        }
+        if is_input && resume {
+            return Err(Failure::new("a stream cannot be resumed").remedy("leave out --resume"));
+        }
+        let (client, sent) = (client.clone(), name.clone());
+        let work = move |watch: Watch<'_>| match is_input {
+            true => {
+                let file = spool(std::io::stdin()).context("standard input")?;
+                client.put(file, &sent, false, watch)
+            }
+            false => client.put_path(&path, &sent, resume, watch),
+        };
+        skipped.extend(report(session, "sent", &name, work).await?);
+    }
+    fail_if_skipped(&skipped)
+}
+
+/// `target` is what follows `HOST:PORT/`: nothing, a name, or a directory with a `/` at its end.
+fn name_at_server(path: &Path, target: &str) -> Result<String, Failure> {
+    if !target.is_empty() && !target.ends_with('/') {
+        return Ok(target.to_owned());
+    }
+    // `.` and `..` have their names only in the whole path.
+    let whole = path.file_name().is_none().then(|| path.canonicalize().ok()).flatten();
+    match whole.as_deref().unwrap_or(path).file_name().and_then(|name| name.to_str()) {
+        Some(name) if path != Path::new("-") => Ok(format!("{target}{name}")),
+        Some(_) | None => {
+            Err(Failure::new(format!("{}: has no name for the server", path.display()))
+                .remedy("add it to the address: HOST:PORT/NAME"))
+        }
+    }
+}
+
+async fn get(
+    session: &Session,
+    places: &[String],
+    into: &Path,
+    force: bool,
+    options: &Options,
+) -> Result<(), Failure> {
+    let places = places.iter().map(|place| locate(place)).collect::<Vec<_>>();
+    if let Some((Some(server), _)) = places.iter().find(|(_, name)| name.is_empty()) {
+        return Err(Failure::new(format!("{server}: names no file")).remedy("use HOST:PORT/NAME"));
+    }
+    refuse_duplicates(places.iter().filter_map(|(_, name)| name.rsplit('/').next()))?;
+    let mut skipped = Vec::new();
+    for (server, name) in places {
+        let client = options.connect(session, server).await?;
+        let (into, wanted) = (into.to_owned(), name.clone());
+        let options = GetOptions { resume: options.resume, force };
+        let work = move |watch: Watch<'_>| client.get(&wanted, &into, options, watch);
+        skipped.extend(report(session, "received", &name, work).await?);
+    }
+    fail_if_skipped(&skipped)
+}
+
+async fn list(session: &Session, place: &str, key: Option<Secret>) -> Result<(), Failure> {
+    let (server, name) = locate(place);
+    let client = Options { resume: false, limit: None, key }.connect(session, server).await?;
+    let entries = tokio::task::spawn_blocking(move || client.list(&name)).await??;
+    let mut table = Table::new(["NAME", "SIZE"]);
+    for entry in &entries {
+        let name = shown(entry.name.as_bytes());
+        table.row(match entry.kind {
+            Kind::File => [name.into(), size(entry.size).into()],
+            Kind::Directory => [format!("{name}/").into(), "directory".into()],
+            Kind::Other => [name.into(), "cannot be received".into()],
+        });
+    }
+    session.answer(table, entries).await;
+    Ok(())
+}
+
+fn refuse_duplicates<'a>(mut names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
+    let mut seen = BTreeSet::new();
+    names.find(|name| !seen.insert(*name)).map_or(Ok(()), |name| {
+        Err(Failure::new(format!("{name}: two files would get this name"))
+            .remedy("transfer them to different names or directories"))
+    })
+}
+
+fn fail_if_skipped(skipped: &[String]) -> Result<(), Failure> {
+    if skipped.is_empty() {
+        return Ok(());
+    }
+    let names = skipped.join(", ");
+    Err(Failure::new(format!("skipped links, special files or invalid names: {names}"))
+        .remedy("everything else has arrived; to keep these too, send an archive made by tar"))
+}
+
+/// Splits `NAME`, `HOST:PORT` or `HOST:PORT/NAME` into the server and the name.
+fn locate(place: &str) -> (Option<String>, String) {
+    let (server, name) = match split(Path::new(place)) {
+        Some((server, name)) => (Some(server), name.unwrap_or_default()),
+        None => (None, place.to_owned()),
+    };
+    (server, name.trim_end_matches('/').to_owned())
 }
 
 /// Splits `HOST:PORT` or `HOST:PORT/NAME`.
@@ -136,62 +226,33 @@ fn split(target: &Path) -> Option<(String, Option<String>)> {
     is_address(address).then(|| (address.to_owned(), name))
 }
 
-/// Finds the server and the key.
-async fn connect(
-    session: &Session,
-    server: Option<String>,
-    limit: Option<u64>,
-    key: Option<&Secret>,
-) -> Result<Client, Failure> {
-    let patience = session.deadline();
-    let server = match server {
-        Some(server) => server,
-        None => session.other_address("transfer", "port").await?,
-    };
-    let server = tokio::task::spawn_blocking(move || chassis::resolve(&server, "the server"));
-    let key = match key {
-        Some(file) => Some(String::from_utf8(session.read(file).await?)?.trim().to_owned()),
-        None => session.setting("TRANSFER_KEY").filter(|key| !key.is_empty()),
-    };
-    key.as_deref().map_or(Ok(()), check_key)?;
-    Ok(Client { server: server.await??, key, limit, patience })
-}
-
-async fn put(
-    session: &Session,
-    client: Client,
-    path: &Path,
-    name: Option<String>,
-    resume: bool,
-) -> Result<(), Failure> {
-    let shown = path.display();
-    let own = path.file_name().and_then(|name| name.to_str()).map(str::to_owned);
-    let Some(name) = name.or(own.filter(|name| name != "-")) else {
-        return Err(Failure::new(format!("{shown}: has no name for the server"))
-            .remedy("add it to the address: HOST:PORT/NAME"));
-    };
-    let file = if path == Path::new("-") {
-        // The size must be known first.
-        tokio::task::spawn_blocking(|| {
-            let mut file = tempfile::tempfile()?;
-            std::io::copy(&mut std::io::stdin(), &mut file).map(|_| file)
-        })
-        .await?
-    } else {
-        File::open(path)
-    };
-    let file = file.with_context(|| shown.to_string())?;
-    let sent = name.clone();
-    report(session, "sent", &name, move |watch| client.put(file, &sent, resume, watch)).await
+impl Options {
+    /// Finds the server and the key.
+    async fn connect(&self, session: &Session, server: Option<String>) -> Result<Client, Failure> {
+        let server = match server {
+            Some(server) => server,
+            None => session.other_address("transfer", "port").await?,
+        };
+        let server = tokio::task::spawn_blocking(move || Addresses::resolve(&server));
+        let key = match &self.key {
+            Some(file) => Some(String::from_utf8(session.read(file).await?)?),
+            None => session.setting("TRANSFER_KEY").filter(|key| !key.is_empty()),
+        };
+        let key = key.map(|key| key.trim().to_owned());
+        key.as_deref().map_or(Ok(()), check_key)?;
+        let (patience, silence_timeout) = (session.deadline(), session.timeout());
+        Ok(Client { server: server.await??, key, limit: self.limit, patience, silence_timeout })
+    }
 }
 
 /// Runs a transfer in a thread of its own, and shows its progress. It ends with this future.
+/// Returns the names that it has skipped.
 async fn report(
     session: &Session,
     done: &str,
     name: &str,
-    work: impl FnOnce(Watch<'_>) -> anyhow::Result<u64> + Send + 'static,
-) -> Result<(), Failure> {
+    work: impl FnOnce(Watch<'_>) -> anyhow::Result<Summary> + Send + 'static,
+) -> Result<Vec<String>, Failure> {
     let (progress, mut views) = mpsc::channel::<View>(1);
     let started = Instant::now();
     let working = tokio::task::spawn_blocking(move || {
@@ -204,12 +265,17 @@ async fn report(
     while let Some(view) = views.recv().await {
         session.status(line(name, &view, started.elapsed())).await;
     }
-    let bytes = working.await??;
+    let Summary { files, bytes, skipped, is_unverified } = working.await??;
+    if is_unverified {
+        session.progress("the server speaks the protocol of Lab 1: no hash, mode or time").await;
+    }
     let seconds = started.elapsed().as_secs_f64();
     let rate = size((bytes as f64 / seconds) as u64);
-    let text = format!("{done} {name}: {} in {seconds:.1} s, {rate}/s", size(bytes));
-    session.answer(text, json!({ "name": name, "size": bytes, "seconds": seconds })).await;
-    Ok(())
+    let count = if files == 1 { String::new() } else { format!("{files} files, ") };
+    let text = format!("{done} {name}: {count}{} in {seconds:.1} s, {rate}/s", size(bytes));
+    let json = json!({ "name": name, "files": files, "size": bytes, "seconds": seconds });
+    session.answer(text, json).await;
+    Ok(skipped)
 }
 
 /// A progress bar with the rate and the time left.

@@ -12,8 +12,9 @@ use transfer_protocol::{
     Message, Notice, Packet, Part, Record, Request, Timer, Transfer, document,
 };
 
-use crate::files::Partial;
+use crate::partial::{self, Partial};
 use crate::socket::{LENGTH_LIMIT, Peer, Socket};
+use crate::source::{Source, changed};
 use crate::wire::{self, Cipher, DATA_HEADER, SEAL, SEAL_HEADER, Side};
 
 /// The hash is computed in blocks of this length, between other work.
@@ -23,10 +24,22 @@ const HASH_BLOCK: u64 = 128 << 10;
 pub(crate) enum Content {
     /// Not known yet.
     None,
-    /// A file to send, and its length.
-    Source(File, u64),
+    /// A file to send.
+    Source(Source),
     /// A file that arrives.
     Partial(Partial),
+    /// The list of a directory, in a file without a name, and its length.
+    List(File, u64),
+}
+
+impl Content {
+    fn file(&mut self) -> io::Result<&File> {
+        match self {
+            Self::Source(Source { file, .. }) | Self::List(file, _) => Ok(file),
+            Self::Partial(partial) => partial.file(),
+            Self::None => Err(io::Error::other("there is no file yet")),
+        }
+    }
 }
 
 /// The state that all transfers of an endpoint share.
@@ -62,6 +75,10 @@ pub(crate) struct End {
     pub(crate) is_confirmed: bool,
     /// Whether it has succeeded, and is kept for a peer that has missed the last message.
     pub(crate) is_done: bool,
+    /// Whether it has replaced an older transfer of the same file.
+    pub(crate) has_taken_over: bool,
+    /// A number that changes when the transfer makes progress, and when it last did.
+    progress: Option<(u64, Duration)>,
     pub(crate) cipher: Option<Cipher>,
     timers: BTreeMap<Timer, Duration>,
     outbox: Outbox<Transfer>,
@@ -70,6 +87,8 @@ pub(crate) struct End {
     writes: Vec<(u64, Part)>,
     hasher: blake3::Hasher,
     hashed: u64,
+    /// The hash of a source that is being read a second time.
+    first_hash: Option<blake3::Hash>,
     is_hash_known: bool,
 }
 
@@ -89,6 +108,8 @@ impl End {
             content,
             is_confirmed: false,
             is_done: false,
+            has_taken_over: false,
+            progress: None,
             cipher: None,
             timers: BTreeMap::new(),
             outbox: Outbox::default(),
@@ -96,6 +117,7 @@ impl End {
             writes: Vec::new(),
             hasher: blake3::Hasher::new(),
             hashed: 0,
+            first_hash: None,
             is_hash_known: false,
         }
     }
@@ -127,7 +149,7 @@ impl End {
             // The rest of the failed step is dropped.
             self.writes.clear();
             self.batch = Batch::default();
-            let failure = Request::Fail(format!("{}: {error}", self.name));
+            let failure = Request::Fail(error.to_string());
             self.step(now, Input::Request(failure), &[], shared);
         }
     }
@@ -145,7 +167,7 @@ impl End {
             Effect::Persist(Record::Write { to, part }) => self.writes.push((to, part)),
             Effect::Persist(Record::Progress(progress)) => {
                 self.write(buffer)?;
-                if let Content::Partial(partial) = &self.content {
+                if let Content::Partial(partial) = &mut self.content {
                     partial.save_progress(progress)?;
                 }
             }
@@ -153,12 +175,9 @@ impl End {
                 self.write(buffer)?;
                 shared.notices.push((self.number, notice));
             }
-            Effect::Send(
-                _,
-                Packet { id, message: Message::Data { number, least, chunk, part } },
-            ) => {
+            Effect::Send(_, Packet { id, message: Message::Data { number, least, to, part } }) => {
                 let datagram = self.add_to_batch(part, shared)?;
-                wire::encode_data(id, number, least, chunk, datagram);
+                wire::encode_data(id, number, least, to, datagram);
                 self.prepare_cipher(id, shared);
             }
             Effect::Send(_, packet) => {
@@ -169,19 +188,33 @@ impl End {
         Ok(())
     }
 
-    fn send(&mut self, packet: &Packet, shared: &Shared) -> io::Result<()> {
+    fn send(&mut self, packet: &Packet, shared: &mut Shared) -> io::Result<()> {
         let mut datagram = wire::encode(packet);
-        if matches!(packet.message, Message::Greet(_) | Message::Welcome(_)) {
-            datagram.resize(datagram.len().max(DATA_HEADER + self.transfer.chunk()), b' ');
-        }
         if let Message::Document(document::Message::Data { part, .. }) = &packet.message {
             let header = datagram.len();
             datagram.resize(header + part.length as usize, 0);
-            self.file()?.read_exact_at(&mut datagram[header..], part.at)?;
+            self.read_in_order(&mut datagram[header..], part.at)?;
         }
         self.prepare_cipher(packet.id, shared);
         let datagram = wire::seal(self.cipher.as_mut(), datagram);
         shared.socket.send(self.peer, &datagram, datagram.len());
+        Ok(())
+    }
+
+    /// Reads for the document's protocol. It has no hash, so the last part of a file that has
+    /// changed must not leave.
+    fn read_in_order(&mut self, bytes: &mut [u8], at: u64) -> io::Result<()> {
+        let Content::Source(source) = &self.content else { return Err(changed()) };
+        source.check()?;
+        source.file.read_exact_at(bytes, at)?;
+        if at == self.hashed {
+            self.hasher.update(bytes);
+            self.hashed += bytes.len() as u64;
+        }
+        let is_last = self.hashed == source.size();
+        if is_last && partial::hash(&source.file, self.hashed)? != self.hasher.finalize() {
+            return Err(changed());
+        }
         Ok(())
     }
 
@@ -212,14 +245,14 @@ impl End {
     }
 
     /// Reads the parts of the batch from the file into its datagrams, and sends them.
-    fn send_batch(&mut self, shared: &Shared) -> io::Result<()> {
+    fn send_batch(&mut self, shared: &mut Shared) -> io::Result<()> {
         if self.batch.parts.is_empty() {
             return Ok(());
         }
         let mut batch = std::mem::take(&mut self.batch);
         let header = DATA_HEADER + if shared.key.is_some() { SEAL_HEADER } else { 0 };
         let mut datagrams = batch.datagrams.chunks_mut(batch.stride);
-        let file = self.file()?;
+        let file = self.content.file()?;
         for row in batch.parts.chunk_by(|one, next| one.at + one.length == next.at) {
             let slices = row.iter().zip(&mut datagrams).map(|(part, datagram)| {
                 IoSliceMut::new(&mut datagram[header..][..part.length as usize])
@@ -227,7 +260,7 @@ impl End {
             let mut slices = slices.collect::<Vec<_>>();
             let length = row.iter().map(|part| part.length).sum::<u64>();
             if read_vectored_at(file, &mut slices, row[0].at)? as u64 != length {
-                return Err(io::Error::other("the file has become shorter while it was sent"));
+                return Err(changed());
             }
         }
         if let Some(cipher) = &mut self.cipher {
@@ -251,7 +284,7 @@ impl End {
             return Ok(());
         }
         let writes = std::mem::take(&mut self.writes);
-        let file = self.file()?;
+        let file = self.content.file()?;
         let is_next = |one: &(u64, Part), other: &(u64, Part)| one.0 + one.1.length == other.0;
         let bytes = |part: &Part| &buffer[part.at as usize..][..part.length as usize];
         for row in writes.chunk_by(is_next) {
@@ -265,14 +298,6 @@ impl End {
         self.writes = writes;
         self.writes.clear();
         Ok(())
-    }
-
-    fn file(&self) -> io::Result<&File> {
-        match &self.content {
-            Content::Source(file, _) => Ok(file),
-            Content::Partial(partial) => Ok(&partial.file),
-            Content::None => Err(io::Error::other("there is no file yet")),
-        }
     }
 
     /// Fires the timers that are due, and computes a part of the hash. Returns when to call this
@@ -294,8 +319,9 @@ impl End {
     fn hash(&mut self, now: Duration, shared: &mut Shared) -> io::Result<bool> {
         let size = match &self.content {
             Content::None => return Ok(false),
-            Content::Source(_, size) => *size,
-            Content::Partial(partial) => partial.size,
+            Content::Source(source) => source.size(),
+            Content::Partial(partial) => partial.target.size,
+            Content::List(_, size) => *size,
         };
         let Some(reached) = self.transfer.reached() else {
             // A transfer that begins again needs the hash again.
@@ -304,23 +330,56 @@ impl End {
         };
         let length = HASH_BLOCK.min(size - self.hashed);
         if 0 < length && self.hashed + length <= reached {
+            if let Content::Source(source) = &self.content {
+                source.check()?;
+            }
             shared.block.resize(length as usize, 0);
-            self.file()?.read_exact_at(&mut shared.block, self.hashed)?;
+            self.content.file()?.read_exact_at(&mut shared.block, self.hashed)?;
             self.hasher.update(&shared.block);
             self.hashed += length;
             return Ok(true);
         }
-        if self.hashed == size && !self.is_hash_known {
-            self.is_hash_known = true;
-            let hash = Request::Hashed(self.hasher.finalize().to_hex().to_string());
-            self.step(now, Input::Request(hash), &[], shared);
+        if self.hashed < size || self.is_hash_known {
+            return Ok(false);
         }
+        let hash = self.hasher.finalize();
+        if let Content::Source(source) = &self.content {
+            source.check()?;
+            if self.first_hash.is_none() && source.needs_second_reading()? {
+                (self.first_hash, self.hashed) = (Some(hash), 0);
+                self.hasher.reset();
+                return Ok(true);
+            }
+            if self.first_hash.is_some_and(|first| first != hash) {
+                return Err(changed());
+            }
+        }
+        self.is_hash_known = true;
+        let hash = Request::Hashed(hash.to_hex().to_string());
+        self.step(now, Input::Request(hash), &[], shared);
         Ok(false)
+    }
+
+    /// Returns when the transfer last made progress. It is as exact as the calls are frequent.
+    pub(crate) fn progress_at(&mut self, now: Duration) -> Duration {
+        let mark = self.transfer.view().done.wrapping_add(self.hashed);
+        let is_being_stored = matches!(self.content, Content::None);
+        let unchanged = self.progress.filter(|(old, _)| *old == mark && !is_being_stored);
+        self.progress.insert(unchanged.unwrap_or((mark, now))).1
+    }
+
+    /// Deletes what has arrived.
+    pub(crate) fn discard(&mut self) {
+        if matches!(self.content, Content::Partial(_))
+            && let Content::Partial(partial) = self.replace_content(Content::None)
+        {
+            partial.delete();
+        }
     }
 
     /// Uses another file from now on.
     pub(crate) fn replace_content(&mut self, content: Content) -> Content {
-        (self.hashed, self.is_hash_known) = (0, false);
+        (self.hashed, self.first_hash, self.is_hash_known) = (0, None, false);
         self.hasher.reset();
         std::mem::replace(&mut self.content, content)
     }

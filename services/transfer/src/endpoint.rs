@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,8 +19,11 @@ use crate::wire::{self, Cipher, Side};
 pub(crate) const PEER: NodeId = NodeId(0);
 /// Files that are being stored, whose results wait.
 const STORE_LIMIT: usize = 1024;
+/// The bytes of an unreadable datagram that the log shows.
+const SHOWN_LIMIT: usize = 40;
 
 /// A packet that belongs to no transfer.
+#[derive(Clone)]
 pub(crate) struct Stranger {
     pub(crate) peer: Peer,
     pub(crate) packet: Packet,
@@ -53,6 +56,8 @@ pub(crate) struct Endpoint {
     pub(crate) shared: Shared,
     pub(crate) ends: BTreeMap<u64, End>,
     pub(crate) strangers: Vec<Stranger>,
+    /// Datagrams that could not be read: their sender and their first bytes.
+    pub(crate) dropped: Vec<(SocketAddr, Vec<u8>)>,
     started: Instant,
     pub(crate) waker: Waker,
     stored: (mpsc::SyncSender<Stored>, mpsc::Receiver<Stored>),
@@ -65,6 +70,7 @@ impl Endpoint {
             shared: Shared { socket, key, side, notices, block: Vec::new() },
             ends: BTreeMap::new(),
             strangers: Vec::new(),
+            dropped: Vec::new(),
             started: Instant::now(),
             waker: Waker::new()?,
             stored: mpsc::sync_channel(STORE_LIMIT),
@@ -76,7 +82,8 @@ impl Endpoint {
         self.started.elapsed()
     }
 
-    /// Does what is due, or waits for at most `patience`. Notices and strangers are for the caller.
+    /// Does what is due, or waits for at most `patience`. The caller takes the notices, the
+    /// strangers and the dropped datagrams.
     pub(crate) fn turn(&mut self, patience: Duration) -> io::Result<()> {
         let is_busy = self.receive()?;
         while let Ok((number, result)) = self.stored.1.try_recv() {
@@ -102,13 +109,16 @@ impl Endpoint {
         for buffer in &mut received[..count] {
             for start in (0..buffer.length).step_by(buffer.stride) {
                 let datagram = start..(start + buffer.stride).min(buffer.length);
-                let opened = self.open(&mut buffer.bytes[datagram], start);
-                let Some((packet, is_trusted)) = opened else { continue };
-                let peer = buffer.peer;
+                let (peer, datagram) = (buffer.peer, &mut buffer.bytes[datagram]);
+                let Some((packet, is_trusted)) = self.open(datagram, start) else {
+                    let shown = &datagram[..datagram.len().min(SHOWN_LIMIT)];
+                    self.dropped.push((peer.address, shown.to_vec()));
+                    continue;
+                };
                 match find(&mut self.ends, peer, &packet).filter(|_| is_trusted) {
                     None => self.strangers.push(Stranger { peer, packet, is_trusted }),
                     Some(end) => {
-                        end.is_confirmed |= !matches!(packet.message, Message::Greet(_));
+                        end.is_confirmed = end.is_confirmed || !end.transfer.was_opened_by(&packet);
                         let input = Input::Message(PEER, packet);
                         end.step(now, input, &buffer.bytes, &mut self.shared);
                     }
@@ -153,7 +163,7 @@ impl Endpoint {
     }
 
     /// Answers a packet that belongs to no transfer.
-    pub(crate) fn answer(&self, stranger: &Stranger, message: Message) {
+    pub(crate) fn answer(&mut self, stranger: &Stranger, message: Message) {
         let packet = Packet { id: stranger.packet.id, message };
         let key = self.shared.key.as_ref().filter(|_| stranger.is_trusted);
         let mut cipher = key.map(|key| Cipher::new(key, packet.id, self.shared.side));
@@ -165,15 +175,15 @@ impl Endpoint {
     /// result.
     pub(crate) fn store(&mut self, number: u64) {
         let Some(end) = self.ends.get_mut(&number) else { return };
-        if matches!(&end.content, Content::Partial(partial) if partial.is_scratch()) {
+        if matches!(end.content, Content::List(..)) {
             return self.request(number, Request::Stored);
         }
         let Content::Partial(partial) = std::mem::replace(&mut end.content, Content::None) else {
             return;
         };
-        let (name, sender, waker) = (end.name.clone(), self.stored.0.clone(), self.waker.clone());
+        let (sender, waker) = (self.stored.0.clone(), self.waker.clone());
         thread::spawn(move || {
-            let stored = partial.store(&name).map_err(|error| format!("{name}: {error}"));
+            let stored = partial.store().map_err(|error| error.to_string());
             // Fails only when the endpoint has gone.
             let _ = sender.send((number, stored));
             waker.wake();

@@ -1,130 +1,80 @@
-//! A folder of files that have arrived, and of those that are still arriving.
+//! A directory of files that have arrived, and the names that lead into it.
 //!
-//! A file arrives under a hidden name of its own, with its progress behind its last byte, and gets
-//! its real name when it is whole and on disk. Names are those of files directly in the folder.
+//! A name is a relative path with `/` between its parts. It cannot lead out of the directory: it
+//! has no `..`, and links are never followed. An error omits the name, which its caller adds.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
-use chassis::platform::{FileExt as _, free_space, open_folder, refuse_links, replace_file};
+use chassis::platform::{
+    DirBuilderExt as _, file_mode, free_space, is_own, open_folder, refuse_links, set_file_mode,
+};
 use serde::{Deserialize, Serialize};
+use transfer_protocol::Attributes;
 
-/// The longest name that Linux file systems take, in bytes.
-const NAME_LIMIT: usize = 255;
-const PARTIAL: &str = ".transfer-";
-/// Partial files are deleted when nobody has written to them for so long.
-const PARTIAL_AGE: Duration = Duration::from_secs(24 * 60 * 60);
+/// The longest part of a name that Linux file systems take, in bytes.
+const PART_LIMIT: usize = 255;
+/// A greeting with a name of so many bytes still passes every usual path.
+const NAME_LIMIT: usize = 900;
+/// Begins the names of files that are still arriving. No transfer may use it.
+pub(crate) const PARTIAL: &str = ".ensemble-partial-";
 
-/// A folder, and the file names in it.
+/// A directory, and the names in it.
 #[derive(Clone, Debug)]
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct Folder(pub(crate) PathBuf);
 
-/// A file that is arriving.
-#[derive(Debug)]
-pub(crate) struct Partial {
-    pub(crate) file: File,
-    pub(crate) size: u64,
-    /// Its folder and its hidden path; `None` if it has no name and is deleted when it is closed.
-    place: Option<(PathBuf, PathBuf)>,
+/// The kind of an [`Entry`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// A regular file.
+    File,
+    /// A directory.
+    Directory,
+    /// A link, a pipe, a device, or a file with an invalid name. It cannot be transferred.
+    Other,
 }
 
-/// A file as `ensemble transfer list` shows it.
+/// An entry of a directory, as `ensemble transfer list` shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its name.
+    /// Its name in the directory.
     pub name: String,
-    /// Its bytes.
+    /// Its kind.
+    pub kind: Kind,
+    /// Its bytes, if it is a file.
     pub size: u64,
-    /// When it arrived, in seconds since 1970.
-    pub modified: u64,
+    /// Its modification time, in seconds since 1970.
+    pub modified: i64,
 }
 
 impl Folder {
-    /// Opens a folder, and creates it if it is missing.
+    /// Opens a directory, and creates it if it is missing.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         fs::create_dir_all(path)?;
-        let folder = Self(path.to_owned());
-        for name in folder.names()?.filter(|name| name.starts_with(PARTIAL)) {
-            let path = folder.0.join(name);
-            let age = path.symlink_metadata().and_then(|it| it.modified()).map(|it| it.elapsed());
-            if matches!(age, Ok(Ok(age)) if PARTIAL_AGE < age) {
-                fs::remove_file(path)?;
-            }
+        Ok(Self(path.to_owned()))
+    }
+
+    /// The path of a name, and what is there now. The empty name is the directory itself.
+    pub(crate) fn find(&self, name: &str) -> io::Result<(PathBuf, Option<Metadata>)> {
+        if name.is_empty() {
+            return Ok((self.0.clone(), Some(self.0.metadata()?)));
         }
-        Ok(folder)
-    }
-
-    fn names(&self) -> io::Result<impl Iterator<Item = String>> {
-        let entries = fs::read_dir(&self.0)?;
-        Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()))
-    }
-
-    /// The files that have arrived, by name.
-    pub(crate) fn list(&self) -> io::Result<Vec<Entry>> {
-        let entry = |name: String| {
-            check_name(&name).ok()?;
-            let metadata = self.0.join(&name).symlink_metadata().ok()?;
-            let modified = seconds(metadata.modified().ok()?).as_secs();
-            metadata.is_file().then_some(Entry { name, size: metadata.len(), modified })
-        };
-        let mut entries = self.names()?.filter_map(entry).collect::<Vec<_>>();
-        entries.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(entries)
-    }
-
-    pub(crate) fn read(&self, name: &str) -> Result<File, String> {
-        check_name(name)?;
-        // A link would lead out of the folder, and a pipe would block.
-        let file = refuse_links(OpenOptions::new().read(true)).open(self.0.join(name));
-        let is_file = |file: &File| file.metadata().is_ok_and(|metadata| metadata.is_file());
-        match file {
-            Ok(file) if is_file(&file) => Ok(file),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(format!("{name}: no such file; `ensemble transfer list` shows what there is"))
+        check_name(name).map_err(io::Error::other)?;
+        let (mut path, mut found) = (self.0.clone(), None::<Metadata>);
+        for part in name.split('/') {
+            if found.is_some_and(|parent| !parent.is_dir()) {
+                return Err(io::Error::other("its path passes through a file or a link"));
             }
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                Err(format!("{name}: {error}"))
-            }
-            Ok(_) | Err(_) => Err(format!("{name}: not a regular file")),
-        }
-    }
-
-    /// Opens the file that receives `size` bytes, and returns how many it already has. Transfers of
-    /// other content have another `version`.
-    pub(crate) fn receive(
-        &self,
-        name: &str,
-        size: u64,
-        version: u64,
-        resume: bool,
-    ) -> Result<(Partial, u64), String> {
-        check_name(name)?;
-        let identity = blake3::hash(format!("{size} {version} {name}").as_bytes()).to_hex();
-        let path = self.0.join(format!("{PARTIAL}{}", &identity[..32]));
-        if !resume {
-            let _ = fs::remove_file(&path);
-        }
-        let open = || {
-            let mut options = OpenOptions::new();
-            options.read(true).write(true).create(true).truncate(false);
-            let file = refuse_links(&mut options).open(&path)?;
-            let mut progress = [0; 8];
-            let progress = match file.read_exact_at(&mut progress, size) {
-                Ok(()) => u64::from_le_bytes(progress).min(size),
-                Err(_) => 0,
+            path.push(part);
+            found = match path.symlink_metadata() {
+                Err(error) if error.kind() == ErrorKind::NotFound => None,
+                found => Some(found?),
             };
-            Ok((file, progress))
-        };
-        let (file, progress) =
-            open().map_err(|error: io::Error| format!("{name}: cannot write: {error}"))?;
-        Ok((Partial { file, size, place: Some((self.0.clone(), path)) }, progress))
-    }
-
-    /// A file without a name, which is deleted when it is closed.
-    pub(crate) fn scratch(&self) -> io::Result<File> {
-        tempfile::tempfile_in(&self.0)
+        }
+        Ok((path, found))
     }
 
     /// Bytes that can be written.
@@ -133,63 +83,98 @@ impl Folder {
     }
 }
 
-impl Partial {
-    /// A file for bytes that are not kept.
-    pub(crate) fn scratch(size: u64) -> io::Result<Self> {
-        Ok(Self { file: tempfile::tempfile()?, size, place: None })
+/// Opens a regular file. A link would lead elsewhere, and a pipe would block.
+pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
+    let refusal = || io::Error::other("not a regular file");
+    if !path.symlink_metadata()?.is_file() {
+        return Err(refusal());
     }
-
-    pub(crate) fn is_scratch(&self) -> bool {
-        self.place.is_none()
-    }
-
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.place == other.place
-    }
-
-    /// Remembers that every byte before `progress` is written.
-    pub(crate) fn save_progress(&self, progress: u64) -> io::Result<()> {
-        self.file.write_all_at(&progress.to_le_bytes(), self.size)
-    }
-
-    /// Makes the file durable and gives it its name, which replaces an older file.
-    pub(crate) fn store(self, name: &str) -> io::Result<()> {
-        self.file.set_len(self.size)?;
-        let Some((folder, path)) = self.place else { return Ok(()) };
-        self.file.sync_all()?;
-        replace_file(&path, &folder.join(name))?;
-        open_folder(&folder)?.sync_all()
-    }
-
-    pub(crate) fn delete(self) {
-        let _ = self.place.map(|(_, path)| fs::remove_file(path));
-    }
+    let file = refuse_links(OpenOptions::new().read(true)).open(path)?;
+    if file.metadata()?.is_file() { Ok(file) } else { Err(refusal()) }
 }
 
-/// Another number when the file has changed.
-pub(crate) fn version(file: &File) -> u64 {
-    let modified = file.metadata().and_then(|metadata| metadata.modified());
-    modified.map_or(0, |modified| seconds(modified).as_nanos() as u64)
+/// The entries of a directory, by name, without files that are still arriving.
+pub(crate) fn list(directory: &Path) -> io::Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let metadata = match entry.metadata() {
+            _ if name.starts_with(PARTIAL) => continue,
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            metadata => metadata?,
+        };
+        let (kind, size) = match entry.file_name() == *name && check_name(&name).is_ok() {
+            true if metadata.is_file() => (Kind::File, metadata.len()),
+            true if metadata.is_dir() => (Kind::Directory, 0),
+            _ => (Kind::Other, 0),
+        };
+        let modified = attributes(&metadata).modified_ns / 1_000_000_000;
+        entries.push(Entry { name, kind, size, modified });
+    }
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(entries)
 }
 
-fn seconds(time: SystemTime) -> Duration {
-    time.duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
-/// Rejects names that lead out of the folder, that are hidden, or that no terminal shows.
-pub(crate) fn check_name(name: &str) -> Result<(), String> {
-    let shown = command::bytes::shortened(name.as_bytes());
-    let reason = match name {
-        "" => "a file needs a name",
-        name if name.len() > NAME_LIMIT => "a name has at most 255 bytes",
-        name if name.contains(['/', '\\']) || Path::new(name).components().count() > 1 => {
-            "a name is not a path: leave out the folders"
-        }
-        name if name.starts_with('.') => "names that begin with a dot are reserved",
-        name if name.contains(char::is_control) => "a name has no control characters",
-        _ => return Ok(()),
+pub(crate) fn attributes(metadata: &Metadata) -> Attributes {
+    let nanoseconds = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
+    let modified_ns = match metadata.modified().unwrap_or(UNIX_EPOCH).duration_since(UNIX_EPOCH) {
+        Ok(after) => nanoseconds(after),
+        Err(before) => -nanoseconds(before.duration()),
     };
-    Err(format!("`{shown}`: {reason}"))
+    Attributes { is_directory: metadata.is_dir(), mode: file_mode(metadata), modified_ns }
+}
+
+/// Sets the mode and the modification time, unless the file system has none, as FAT has no modes.
+pub(crate) fn set_attributes(file: &File, mode: u32, modified_ns: Option<i64>) -> io::Result<()> {
+    let time = modified_ns.map(|ns| match Duration::from_nanos(ns.unsigned_abs()) {
+        before if ns < 0 => UNIX_EPOCH - before,
+        after => UNIX_EPOCH + after,
+    });
+    let results = [time.map_or(Ok(()), |time| file.set_modified(time)), set_file_mode(file, mode)];
+    let is_real = |error: &io::Error| {
+        !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported)
+    };
+    results.into_iter().filter_map(Result::err).find(is_real).map_or(Ok(()), Err)
+}
+
+/// Creates a directory, or updates one. An existing one never becomes more readable, and its owner
+/// can always write to it, because its files follow.
+pub(crate) fn make_directory(path: &Path, attributes: Attributes) -> io::Result<()> {
+    let is_new = match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
+        created => created.map(|()| true)?,
+    };
+    let metadata = path.metadata()?;
+    if !is_new && !is_own(&metadata) {
+        return Ok(());
+    }
+    let mode = attributes.mode & if is_new { 0o777 } else { file_mode(&metadata) };
+    set_attributes(&open_folder(path)?, mode | 0o700, Some(attributes.modified_ns))
+}
+
+/// Rejects names that lead out of the directory, or that no terminal shows.
+pub(crate) fn check_name(name: &str) -> Result<(), &'static str> {
+    let check_part = |part: &str| {
+        // Windows drops dots and spaces at the end, and reads `C:` as a drive.
+        let is_plain = !part.trim_end_matches(['.', ' ']).is_empty()
+            && matches!(Path::new(part).components().next(), Some(Component::Normal(_)));
+        Err(match part {
+            _ if !is_plain => "a name is a relative path without `.`, `..` or empty parts",
+            _ if part.len() > PART_LIMIT => "a part of a name has at most 255 bytes",
+            _ if part.contains('\\') => "a name has no backslash",
+            _ if part.contains(char::is_control) => "a name has no control characters",
+            _ if part.to_lowercase().starts_with(PARTIAL) => {
+                "names that begin with `.ensemble-partial-` are reserved"
+            }
+            _ => return Ok(()),
+        })
+    };
+    match name {
+        "" => Err("a file needs a name"),
+        _ if name.len() > NAME_LIMIT => Err("a name has at most 900 bytes"),
+        _ => name.split('/').try_for_each(check_part),
+    }
 }
 
 #[cfg(test)]
@@ -197,45 +182,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_cannot_leave_the_folder() {
-        let directory = tempfile::tempdir().expect("a folder");
-        let folder = Folder::open(directory.path()).expect("opened");
-        let long = "ä".repeat(150);
-        for name in
-            ["", ".", "..", "../a", "/etc/passwd", "a/b", "a\\b", "a\0b", "a\nb", ".a", &long]
-        {
-            assert!(folder.read(name).is_err(), "{name:?}");
-            assert!(folder.receive(name, 0, 0, false).is_err(), "{name:?}");
+    fn names_cannot_leave_the_directory() {
+        let (long, deep) = ("ä".repeat(150), "a/".repeat(450) + "a");
+        let paths = ["", ".", "..", ".. ", "../a", "a/../..", "/etc/passwd", "a//b", "a/", "a\\b"];
+        for name in paths.into_iter().chain(["a\0b", "a\nb", ".Ensemble-partial-1", &long, &deep]) {
+            assert!(check_name(name).is_err(), "{name:?}");
         }
-        for name in ["a.txt", "a | b", "файл.txt", "文件", "-rf", "a..b", &long[..254]] {
+        for name in ["a | b", "файл.txt", "-rf", "a..b", ".a", "a/.git/b", &long[..254]] {
             assert_eq!(check_name(name), Ok(()), "{name}");
         }
     }
 
     #[test]
-    fn links_and_pipes_are_not_read() {
-        let directory = tempfile::tempdir().expect("a folder");
+    fn links_are_not_followed() {
+        let directory = tempfile::tempdir().expect("a directory");
         let folder = Folder::open(directory.path()).expect("opened");
-        std::os::unix::fs::symlink("/etc/passwd", directory.path().join("link")).expect("a link");
-        fs::create_dir(directory.path().join("folder")).expect("a folder");
-        for name in ["link", "folder"] {
-            assert!(folder.read(name).expect_err(name).ends_with("not a regular file"));
-        }
-        assert_eq!(folder.list().expect("readable"), []);
-    }
-
-    #[test]
-    fn a_partial_file_is_resumed_and_then_stored() {
-        let directory = tempfile::tempdir().expect("a folder");
-        let folder = Folder::open(directory.path()).expect("opened");
-        let receive = |version, resume| folder.receive("a", 10, version, resume).expect("opened");
-        let (partial, 0) = receive(1, true) else { panic!("it is new") };
-        partial.file.write_all_at(b"0123456789", 0).expect("written");
-        partial.save_progress(7).expect("written");
-        assert_eq!((receive(1, true).1, receive(2, true).1), (7, 0));
-        assert_eq!(folder.list().expect("readable"), []);
-        partial.store("a").expect("stored");
-        assert_eq!(fs::read(directory.path().join("a")).expect("stored"), b"0123456789");
-        assert_eq!(receive(1, true).1, 0);
+        std::os::unix::fs::symlink("/etc", directory.path().join("etc")).expect("a link");
+        std::os::unix::fs::symlink("/etc/passwd", directory.path().join("file")).expect("a link");
+        assert!(folder.find("etc/passwd").is_err() && folder.find("etc/new/new").is_err());
+        assert!(open_regular(&directory.path().join("file")).is_err());
+        let kinds = list(directory.path()).expect("readable").into_iter().map(|entry| entry.kind);
+        assert_eq!(kinds.collect::<Vec<_>>(), [Kind::Other; 2]);
     }
 }

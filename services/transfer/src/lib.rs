@@ -5,21 +5,25 @@
 //! | `protocol/` | the algorithm, without any I/O: stop and wait, the window, loss detection, BBR |
 //! | `endpoint.rs`, `end.rs`, `socket.rs` | run it: one thread, one socket, many transfers |
 //! | `wire.rs` | datagrams, and their encryption |
-//! | `files.rs` | the folder of a server: safe names, files that are still arriving |
+//! | `files.rs` | a directory, and names that cannot lead out of it |
+//! | `source.rs`, `partial.rs` | a file that is sent, and one that is still arriving |
 //! | `server.rs`, `role.rs` | the process `transfer-server`, its limits and settings |
-//! | `client.rs`, `commands.rs` | `ensemble transfer …` |
+//! | `client.rs`, `addresses.rs`, `commands.rs` | `ensemble transfer …` |
 //! | `checks.rs`, `panel/` | its guarantees and its page in the console |
 //! | `workload.rs` | what `ensemble prove transfer` does, and the rules that it can break |
 
+mod addresses;
 mod checks;
 pub mod client;
 mod commands;
 mod end;
 mod endpoint;
 mod files;
+mod partial;
 mod role;
 mod server;
 mod socket;
+mod source;
 mod wire;
 mod workload;
 

@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use chassis::telemetry::view_metrics;
 use chassis::{Chassis, Environment, Role, Services, Settings as _};
 
-use crate::server::{Limits, Server};
+use crate::partial::ResumeLimit;
+use crate::server::{COUNTERS, Limits, Server};
 
 /// A key that can be guessed protects nothing.
 const KEY_LENGTH: usize = 16;
@@ -27,12 +29,16 @@ chassis::settings! {
         key: Option<String> = "",
         /// The most transfers at once.
         sessions: usize = "64",
-        /// The largest file, in MiB.
+        /// The largest file that a client may send, in MiB.
         size_mib: u64 = "65536",
         /// The highest rate of each transfer, in KiB per second.
         rate_kib: Option<u64> = "",
         /// Room on the disk that stays free, in MiB.
         reserve_mib: u64 = "256",
+        /// The most interrupted transfers that are kept for `--resume`, for a day.
+        resume_files: usize = "64",
+        /// The most that they take on the disk together, in MiB.
+        resume_mib: u64 = "16384",
     }
 }
 
@@ -74,18 +80,27 @@ pub(crate) fn check_key(key: &str) -> anyhow::Result<()> {
 
 async fn serve(chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
-    settings.key.as_deref().map_or(Ok(()), check_key)?;
+    // Clients trim the key too: a file with a secret often ends with a newline.
+    let key = settings.key.as_deref().map(|key| key.trim().to_owned());
+    key.as_deref().map_or(Ok(()), check_key)?;
+    ensure!(settings.sessions > 0, "TRANSFER_SESSIONS: 0 allows no transfer; use at least 1");
+    ensure!(settings.rate_kib != Some(0), "TRANSFER_RATE_KIB: use at least 1, or leave it empty");
     let address = address(&chassis.environment)?;
-    let socket = chassis.bind_udp(address, settings.key.is_some(), "a key; set TRANSFER_KEY")?;
+    let socket = chassis.bind_udp(address, key.is_some(), "a key; set TRANSFER_KEY")?;
     let limits = Limits {
         sessions: settings.sessions,
-        size: settings.size_mib << 20,
-        rate: settings.rate_kib.map(|rate| rate << 10),
-        reserve: settings.reserve_mib << 20,
+        size: settings.size_mib.saturating_mul(1 << 20),
+        rate: settings.rate_kib.map(|rate| rate.saturating_mul(1 << 10)),
+        reserve: settings.reserve_mib.saturating_mul(1 << 20),
+        resume: ResumeLimit {
+            files: settings.resume_files,
+            bytes: settings.resume_mib.saturating_mul(1 << 20),
+        },
     };
     let folder = Path::new(&settings.directory);
-    let server = Server::new(socket, settings.key, folder, limits, chassis.events.clone())?;
+    let server = Server::new(socket, key, folder, limits, chassis.events.clone())?;
     let (handle, mut shutdown) = (server.handle(), chassis.shutdown.clone());
+    view_metrics(&chassis.telemetry.meter(), &[], &COUNTERS)(handle.clone());
     let view = handle.clone();
     let work = async move {
         let mut serving = tokio::task::spawn_blocking(|| server.run());

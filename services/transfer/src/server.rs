@@ -1,8 +1,9 @@
 //! The server: decides who may send and receive what, and shows what it does.
 
+mod admission;
+
 use std::collections::VecDeque;
-use std::io::Write as _;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,24 +11,38 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::Events;
+use chassis::telemetry::Metric;
+use command::bytes::shown;
 use serde::Serialize;
-use transfer_protocol::{
-    self as protocol, Action, Message, Notice, Packet, Transfer, Welcome, document,
-};
+use transfer_protocol::{self as protocol, Notice, Request};
 
+use self::admission::Listing;
 use crate::end::{Content, End};
-use crate::endpoint::{Endpoint, PEER, Stranger, Waker};
-use crate::files::{Folder, version};
-use crate::wire::Side;
+use crate::endpoint::{Endpoint, Waker};
+use crate::files::Folder;
+use crate::partial::{ResumeLimit, trim};
+use crate::wire::{self, Side};
 
-/// How often observers see progress.
+/// How often observers see progress, and the disk is checked.
 const VIEW_INTERVAL: Duration = Duration::from_millis(50);
-/// The longest datagram that a client of the document may send. It passes without fragments.
-const DOCUMENT_BUFFER: u64 = 1_400;
 /// Finished transfers that observers see.
 const RECENT_LIMIT: usize = 5;
-/// The pause between two messages that a transfer is unknown.
-const UNKNOWN_INTERVAL: Duration = Duration::from_millis(20);
+/// The most warnings per second, so that a flood of datagrams does not fill the log.
+const WARNING_LIMIT: u32 = 10;
+/// The pause between two searches for partial files: after an interruption, and otherwise.
+const TRIM_SOON: Duration = Duration::from_millis(500);
+const TRIM_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// Transfers write fewer bytes between two checks of the disk.
+const WRITE_AHEAD: u64 = 256 << 20;
+
+/// The counters at `/metrics`.
+pub(crate) const COUNTERS: [Metric<Handle>; 5] = [
+    ("ensemble.transfer.stored", "Files that were stored", |it| it.view().stored),
+    ("ensemble.transfer.sent", "Files that were sent", |it| it.view().sent),
+    ("ensemble.transfer.failed", "Transfers that failed", |it| it.view().failed),
+    ("ensemble.transfer.refused", "Requests that were refused", |it| it.view().refused),
+    ("ensemble.transfer.dropped", "Datagrams that made no sense", |it| it.view().dropped),
+];
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -39,6 +54,7 @@ pub(crate) struct Limits {
     pub(crate) rate: Option<u64>,
     /// Bytes of the disk that stay free.
     pub(crate) reserve: u64,
+    pub(crate) resume: ResumeLimit,
 }
 
 /// The state that observers see.
@@ -53,6 +69,10 @@ pub(crate) struct View {
     stored: u64,
     sent: u64,
     failed: u64,
+    /// Requests that started no transfer.
+    refused: u64,
+    /// Datagrams that were malformed, had another key, or belonged to no transfer.
+    dropped: u64,
     /// Those that go on, and the last ones that have ended.
     transfers: Vec<TransferView>,
     recent: VecDeque<TransferView>,
@@ -99,6 +119,12 @@ pub(crate) struct Server {
     view: View,
     shown_at: Duration,
     unknown: (u64, Duration),
+    /// The second in which warnings were last logged, and their number.
+    warnings: (u64, u32),
+    /// The bytes that are kept for `--resume`, and when to trim them next.
+    kept_bytes: u64,
+    trim_at: Duration,
+    listing: Option<Listing>,
     handle: Handle,
 }
 
@@ -121,8 +147,20 @@ impl Server {
             is_stopped: Arc::default(),
             waker: endpoint.waker.clone(),
         };
-        let (shown_at, unknown) = (Duration::ZERO, (0, Duration::ZERO));
-        Ok(Self { endpoint, folder, limits, events, view, shown_at, unknown, handle })
+        Ok(Self {
+            endpoint,
+            folder,
+            limits,
+            events,
+            view,
+            shown_at: Duration::ZERO,
+            unknown: (0, Duration::ZERO),
+            warnings: (0, 0),
+            kept_bytes: 0,
+            trim_at: Duration::ZERO,
+            listing: None,
+            handle,
+        })
     }
 
     pub(crate) fn handle(&self) -> Handle {
@@ -131,227 +169,160 @@ impl Server {
 
     /// Serves until it is stopped.
     pub(crate) fn run(mut self) -> anyhow::Result<()> {
+        let mut is_shown = false;
         while !self.handle.is_stopped.load(Ordering::Relaxed) {
-            let patience =
-                if self.endpoint.ends.is_empty() { 60 * VIEW_INTERVAL } else { VIEW_INTERVAL };
+            let is_idle = is_shown && self.endpoint.ends.is_empty();
+            let patience = if is_idle { TRIM_SOON } else { VIEW_INTERVAL };
             self.endpoint.turn(patience).context("using the UDP socket")?;
-            for stranger in std::mem::take(&mut self.endpoint.strangers) {
-                self.admit(&stranger);
-            }
             for (number, notice) in std::mem::take(&mut self.endpoint.shared.notices) {
                 self.handle_notice(number, notice);
             }
-            if self.shown_at + VIEW_INTERVAL <= self.endpoint.now() {
+            for (peer, start) in std::mem::take(&mut self.endpoint.dropped) {
+                let reason = match wire::sealed_id(&start) {
+                    Some(_) => "it is repeated, or sealed with another TRANSFER_KEY".to_owned(),
+                    None => format!("`{}` is not like `s | 0 | NAME | SIZE`", shown(&start)),
+                };
+                self.count_dropped(peer, &reason);
+            }
+            for stranger in std::mem::take(&mut self.endpoint.strangers) {
+                self.admit(stranger);
+            }
+            self.admit_listing();
+            is_shown = self.shown_at + VIEW_INTERVAL <= self.endpoint.now();
+            if is_shown {
+                self.guard_disk();
                 self.show();
             }
         }
         Ok(())
     }
 
-    /// Starts a transfer, or says why not.
-    fn admit(&mut self, stranger: &Stranger) {
-        let started = match &stranger.packet.message {
-            Message::Greet(greeting) if stranger.is_trusted => self.greet(stranger, greeting),
-            Message::Greet(_) => {
-                Err("this server needs a key: set TRANSFER_KEY to the same text as there".into())
-            }
-            Message::Document(start) if stranger.is_trusted => self.start_document(stranger, start),
-            Message::Document(_) => Ok(()),
-            // A transfer from before a restart.
-            Message::Begin(_) | Message::Data { .. } | Message::Whole { .. } => {
-                let now = self.endpoint.now();
-                if self.unknown.0 != stranger.packet.id || self.unknown.1 + UNKNOWN_INTERVAL <= now
-                {
-                    self.unknown = (stranger.packet.id, now);
-                    self.endpoint.answer(stranger, Message::Unknown);
-                }
-                Ok(())
-            }
-            Message::Welcome(_)
-            | Message::Ack { .. }
-            | Message::Progress(_)
-            | Message::Stored
-            | Message::Refused(_)
-            | Message::Unknown => Ok(()),
+    fn count_dropped(&mut self, peer: SocketAddr, reason: &str) {
+        self.view.dropped += 1;
+        self.warn(&format!("dropped a datagram from {peer}: {reason}"));
+    }
+
+    fn warn(&mut self, warning: &str) {
+        let second = self.endpoint.now().as_secs();
+        let count = if self.warnings.0 == second { self.warnings.1 } else { 0 };
+        if count < WARNING_LIMIT {
+            self.warnings = (second, count + 1);
+            self.events.tell(warning);
+        }
+    }
+
+    /// A name for observers. They need no key, so a server with a key shows them none.
+    fn label(&self, name: &str) -> String {
+        match name {
+            "" => "the list of files".to_owned(),
+            _ if self.endpoint.shared.key.is_some() => "a file".to_owned(),
+            _ => shown(name.as_bytes()),
+        }
+    }
+
+    /// Limits what is kept for `--resume`, and keeps the reserve of the disk. Nothing is promised
+    /// to a transfer in advance, or one client could claim the whole disk without sending a byte.
+    fn guard_disk(&mut self) {
+        if self.trim_at <= self.endpoint.now() {
+            self.trim(self.limits.resume);
+        }
+        let missing = |(number, end): (&u64, &End)| {
+            let is_arriving = end.is_confirmed && matches!(end.content, Content::Partial(_));
+            let view = is_arriving.then(|| end.transfer.view())?;
+            Some((view.size - view.done, *number))
         };
-        if let Err(reason) = started {
-            self.events.tell(&format!("refused {}: {reason}", stranger.peer.address));
-            // A client of the document ignores this, and gives up after its retries.
-            self.endpoint.answer(stranger, Message::Refused(reason));
-        }
-    }
-
-    fn greet(&mut self, stranger: &Stranger, greeting: &protocol::Greeting) -> Result<(), String> {
-        let session = chassis::seed();
-        let limit = greeting.limit.into_iter().chain(self.limits.rate).min();
-        let welcome = Welcome { session, size: 0, version: 0, chunk: 0, from: 0, limit };
-        let (name, content, welcome, progress) = match &greeting.action {
-            Action::Put { name, size, version, resume } => {
-                let (content, progress) = self.receive(name, *size, *version, *resume)?;
-                (name.as_str(), content, Welcome { size: *size, ..welcome }, progress)
-            }
-            Action::Get { name } => {
-                let file = self.folder.read(name)?;
-                let size = file.metadata().map_err(|error| format!("{name}: {error}"))?.len();
-                let welcome = Welcome { size, version: version(&file), ..welcome };
-                (name.as_str(), Content::Source(file, size), welcome, 0)
-            }
-            Action::List => {
-                let (file, size) = self.list().map_err(|error| format!("{error:#}"))?;
-                ("", Content::Source(file, size), Welcome { size, ..welcome }, 0)
-            }
+        let Some((most @ 1.., number)) = self.endpoint.ends.iter().filter_map(missing).max() else {
+            return;
         };
-        let Packet { id, .. } = stranger.packet;
-        let transfer = Transfer::server(PEER, id, greeting, welcome, progress);
-        self.start(session, stranger, name, transfer, content)
-    }
-
-    fn start_document(
-        &mut self,
-        stranger: &Stranger,
-        start: &document::Message,
-    ) -> Result<(), String> {
-        let document::Message::Start { name, size, .. } = start else { return Ok(()) };
-        let peer = stranger.peer.address;
-        self.endpoint.ends.retain(|_, end| end.peer.address != peer);
-        let (content, _) = self.receive(name, *size, chassis::seed(), false)?;
-        let transfer = Transfer::document_server(PEER, start.clone(), DOCUMENT_BUFFER);
-        let transfer = transfer.ok_or("not a start message")?;
-        self.start(chassis::seed(), stranger, name, transfer, content)
-    }
-
-    fn start(
-        &mut self,
-        number: u64,
-        stranger: &Stranger,
-        name: &str,
-        transfer: Transfer,
-        content: Content,
-    ) -> Result<(), String> {
-        self.make_room()?;
-        self.view.started += 1;
-        let end = End::new(number, stranger.peer, name.to_owned(), transfer, content);
-        self.endpoint.start(number, end);
-        Ok(())
-    }
-
-    /// A greeting may have a forged address, so those without an answer make room for others.
-    fn make_room(&mut self) -> Result<(), String> {
-        let (ends, limit) = (&mut self.endpoint.ends, self.limits.sessions);
-        if ends.len() < limit {
-            return Ok(());
+        let Ok(free) = self.folder.free() else { return };
+        if self.kept_bytes > 0 && free < self.limits.reserve.saturating_add(most.min(WRITE_AHEAD)) {
+            self.trim(ResumeLimit { files: 0, bytes: 0 });
+        } else if free < self.limits.reserve {
+            let reason = "the disk of the server is full, except for TRANSFER_RESERVE_MIB";
+            self.endpoint.request(number, Request::Fail(reason.to_owned()));
         }
-        let mut others = ends.extract_if(.., |_, end| end.is_done || !end.is_confirmed);
-        let (_, other) = others.next().ok_or_else(|| {
-            format!("{} transfers are running, which is the limit: try again later", limit)
-        })?;
-        self.view.failed += u64::from(!other.is_done);
-        Ok(())
     }
 
-    /// Opens the file that receives a transfer, within the limits.
-    fn receive(
-        &mut self,
-        name: &str,
-        size: u64,
-        version: u64,
-        resume: bool,
-    ) -> Result<(Content, u64), String> {
-        if size > self.limits.size {
-            return Err(format!("{name}: {size} bytes; this server takes {}", self.limits.size));
-        }
-        // Two clients may send the same file at once.
-        let is_taken = !resume && self.endpoint.ends.values().any(|end| end.name == name);
-        let version = if is_taken { chassis::seed() } else { version };
-        let (partial, progress) = self.folder.receive(name, size, version, resume)?;
-        // A client that resumes has given up the older transfer.
-        self.endpoint.ends.retain(
-            |_, end| !matches!(&end.content, Content::Partial(other) if other.is_same(&partial)),
-        );
-        let coming = |end: &End| match &end.content {
-            Content::Partial(partial) => partial.size - end.transfer.view().done,
-            Content::None | Content::Source(..) => 0,
-        };
-        let coming = self.endpoint.ends.values().map(coming).sum::<u64>();
-        let free = self.folder.free().map_err(|error| format!("{name}: {error}"))?;
-        let free = free.saturating_sub(coming + self.limits.reserve);
-        if free < size - progress {
-            partial.delete();
-            return Err(format!("{name}: {size} bytes; the disk has room for {free}"));
-        }
-        Ok((Content::Partial(partial), progress))
+    fn trim(&mut self, limit: ResumeLimit) {
+        self.trim_at = self.endpoint.now() + TRIM_INTERVAL;
+        self.kept_bytes = trim(&self.folder, limit).unwrap_or_else(|error| {
+            self.warn(&format!("cannot delete the files of interrupted transfers: {error}"));
+            0
+        });
     }
 
-    /// The list of files, as a file without a name.
-    fn list(&self) -> anyhow::Result<(std::fs::File, u64)> {
-        let mut file = self.folder.scratch().context("making a temporary file")?;
-        let entries = serde_json::to_vec(&self.folder.list().context("reading the folder")?)?;
-        file.write_all(&entries).context("writing the list")?;
-        Ok((file, entries.len() as u64))
+    /// Forgets a transfer. It has failed unless it is done.
+    fn remove(&mut self, number: u64) {
+        let Some(end) = self.endpoint.ends.remove(&number) else { return };
+        self.view.failed += u64::from(!end.is_done);
+        let is_kept = matches!(&end.content, Content::Partial(partial) if partial.is_kept());
+        if is_kept || self.kept_bytes > 0 {
+            self.trim_at = self.trim_at.min(self.endpoint.now() + TRIM_SOON);
+        }
     }
 
     fn handle_notice(&mut self, number: u64, notice: Notice) {
         let Some(end) = self.endpoint.ends.get_mut(&number) else { return };
-        let state = match notice {
+        let failure = match notice {
             Notice::Store => return self.endpoint.store(number),
-            Notice::Closed => {
-                self.endpoint.ends.remove(&number);
-                return;
-            }
-            Notice::Found(_) => return,
-            Notice::Discard => {
-                if let Content::Partial(partial) = end.replace_content(Content::None) {
-                    partial.delete();
-                }
-                self.view.failed += 1;
-                return;
-            }
+            Notice::Closed => return self.remove(number),
+            Notice::Discard => return end.discard(),
+            Notice::Found(_) | Notice::ChangePort => return,
             Notice::Done => {
                 end.is_done = true;
-                "done".to_owned()
+                None
             }
-            Notice::Failed(reason) => reason,
+            Notice::Failed(reason) => Some(shown(reason.as_bytes())),
         };
-        let is_list = end.name.is_empty();
-        let view = TransferView { state, ..transfer_view(number, end) };
+        let end = &self.endpoint.ends[&number];
+        let is_list = matches!(end.content, Content::List(..));
+        let state = failure.clone().unwrap_or_else(|| "done".to_owned());
+        let view = TransferView { state, ..self.transfer_view(number, end) };
         let (name, peer) = (&view.name, &view.peer);
-        match (view.state == "done", view.arrives) {
-            (true, true) => {
+        match failure {
+            None if view.arrives => {
                 self.view.stored += 1;
                 self.events.tell(&format!("stored {name} from {peer}"));
             }
-            (true, false) => {
+            None => {
                 self.view.sent += 1;
                 self.events.tell(&format!("sent {name} to {peer}"));
             }
-            (false, _) => {
-                self.view.failed += 1;
-                self.events.tell(&format!("failed {name} with {peer}: {}", view.state));
-                self.endpoint.ends.remove(&number);
+            Some(reason) => {
+                self.warn(&format!("failed {name} with {peer}: {reason}"));
+                self.remove(number);
             }
         }
         if !is_list {
             self.view.recent.push_front(view);
             self.view.recent.truncate(RECENT_LIMIT);
         }
-        self.show();
+        self.publish();
     }
 
     fn show(&mut self) {
         self.shown_at = self.endpoint.now();
+        for end in self.endpoint.ends.values_mut() {
+            end.progress_at(self.shown_at);
+        }
+        self.publish();
+    }
+
+    fn publish(&mut self) {
         let ends = self.endpoint.ends.iter().filter(|(_, end)| !end.is_done);
-        self.view.transfers = ends.map(|(number, end)| transfer_view(*number, end)).collect();
+        self.view.transfers = ends.map(|(number, end)| self.transfer_view(*number, end)).collect();
         self.view.clone_into(&mut self.handle.view.lock().expect("no holder panics"));
     }
-}
 
-fn transfer_view(number: u64, end: &End) -> TransferView {
-    TransferView {
-        id: format!("{number:016x}"),
-        name: if end.name.is_empty() { "the list of files" } else { &end.name }.to_owned(),
-        peer: end.peer.address.to_string(),
-        arrives: !matches!(end.content, Content::Source(..)),
-        state: "running".to_owned(),
-        progress: end.transfer.view(),
+    fn transfer_view(&self, number: u64, end: &End) -> TransferView {
+        TransferView {
+            // Not the session itself, with which an observer could join the transfer.
+            id: blake3::hash(&number.to_le_bytes()).to_hex()[..16].to_owned(),
+            name: self.label(&end.name),
+            peer: end.peer.address.to_string(),
+            arrives: !matches!(end.content, Content::Source(_) | Content::List(..)),
+            state: "running".to_owned(),
+            progress: end.transfer.view(),
+        }
     }
 }

@@ -53,7 +53,7 @@ impl Socket {
     }
 
     /// Sends datagrams of `stride` bytes each; the last may be shorter. They may be lost.
-    pub(crate) fn send(&self, peer: Peer, mut datagrams: &[u8], stride: usize) {
+    pub(crate) fn send(&mut self, peer: Peer, mut datagrams: &[u8], stride: usize) {
         let Some(state) = &self.state else {
             for datagram in datagrams.chunks(stride) {
                 // The protocol notices a loss.
@@ -61,6 +61,7 @@ impl Socket {
             }
             return;
         };
+        let mut has_lost_offload = false;
         while !datagrams.is_empty() {
             // This number drops to 1 after an error if the system cannot send several at once.
             let segments = state.max_gso_segments();
@@ -78,7 +79,13 @@ impl Socket {
                         return;
                     }
                 }
-                Err(_) if state.max_gso_segments() < segments => (),
+                Err(_) if state.max_gso_segments() < segments => has_lost_offload = true,
+                // One datagram fails too, so it was too long for the interface and offload works.
+                // Without a new state, one narrow path would slow all transfers from now on.
+                Err(_) if has_lost_offload => {
+                    self.state = UdpSocketState::new((&self.socket).into()).ok();
+                    return;
+                }
                 // A full queue or a firewall: the datagrams are lost, and the protocol notices.
                 Ok(()) | Err(_) => datagrams = &datagrams[length..],
             }

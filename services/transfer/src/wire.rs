@@ -11,12 +11,14 @@ use transfer_protocol::{Message, Packet, Part, document};
 const TEXT: &[u8] = b"h | 0 | ";
 const DATA: u8 = 1;
 const SEALED: u8 = 2;
-/// Kind, id, number, distance to the least number, chunk.
+/// Kind, id, number, distance to the least number, position.
 pub(crate) const DATA_HEADER: usize = 1 + 8 + 8 + 4 + 8;
 /// Kind, id, counter.
 pub(crate) const SEAL_HEADER: usize = 1 + 8 + 8;
 /// The additional bytes of a sealed datagram.
 pub(crate) const SEAL: usize = SEAL_HEADER + 16;
+/// A greeting is longer than its answer, so that a forged one cannot amplify an attack.
+const GREETING_LENGTH: usize = 320;
 /// How late a datagram may be, in datagrams.
 const REPLAY_WINDOW: u64 = 4096;
 
@@ -27,26 +29,28 @@ pub(crate) fn encode(packet: &Packet) -> Vec<u8> {
     }
     let mut datagram = TEXT.to_vec();
     serde_json::to_writer(&mut datagram, packet).expect("packets serialize to JSON");
+    if matches!(packet.message, Message::Greet(_)) {
+        datagram.resize(datagram.len().max(GREETING_LENGTH), b' ');
+    }
     datagram
 }
 
 /// Writes the header of a part of a file.
-pub(crate) fn encode_data(id: u64, number: u64, least: u64, chunk: u64, datagram: &mut [u8]) {
+pub(crate) fn encode_data(id: u64, number: u64, least: u64, to: u64, datagram: &mut [u8]) {
     let distance = u32::try_from(number - least).unwrap_or(u32::MAX);
     datagram[0] = DATA;
     datagram[1..9].copy_from_slice(&id.to_le_bytes());
     datagram[9..17].copy_from_slice(&number.to_le_bytes());
     datagram[17..21].copy_from_slice(&distance.to_le_bytes());
-    datagram[21..29].copy_from_slice(&chunk.to_le_bytes());
+    datagram[21..29].copy_from_slice(&to.to_le_bytes());
 }
 
 /// Reads a datagram that begins at `start` in the driver's buffer.
 pub(crate) fn decode(datagram: &[u8], start: usize) -> Option<Packet> {
     if let Some(text) = datagram.strip_prefix(TEXT) {
         let packet = serde_json::from_slice::<Packet>(text).ok()?;
-        // The answer to a greeting is as long as its chunks, and a forged greeting is short.
-        let is_forged = matches!(&packet.message, Message::Greet(greeting)
-            if (datagram.len() as u64) < greeting.chunk);
+        let is_forged =
+            matches!(packet.message, Message::Greet(_)) && datagram.len() < GREETING_LENGTH;
         return (!is_forged).then_some(packet);
     }
     if datagram.first() != Some(&DATA) {
@@ -61,7 +65,7 @@ pub(crate) fn decode(datagram: &[u8], start: usize) -> Option<Packet> {
     let number = word(datagram, 9)?;
     let least = number.checked_sub(distance.into())?;
     let part = Part { at: (start + DATA_HEADER) as u64, length };
-    let message = Message::Data { number, least, chunk: word(datagram, 21)?, part };
+    let message = Message::Data { number, least, to: word(datagram, 21)?, part };
     Some(Packet { id: word(datagram, 1)?, message })
 }
 
@@ -169,6 +173,13 @@ pub(crate) fn seal(cipher: Option<&mut Cipher>, datagram: Vec<u8>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_acknowledgement_fits_the_shortest_datagram() {
+        let ranges = vec![(4_000_000_000, 4_000_000_001); 16];
+        let datagram = encode(&Packet { id: u64::MAX, message: Message::Ack { ranges } });
+        assert!(datagram.len() + SEAL <= 512, "{}", datagram.len());
+    }
 
     #[test]
     fn sealed_datagrams_are_opened_once_and_only_with_the_key() {

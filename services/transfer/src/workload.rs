@@ -11,7 +11,7 @@ use prove::{Call, Failure, Faults, History, Judgement, Outcome, Violation, Workl
 use rand::{Rng as _, RngCore as _};
 use serde_json::json;
 
-use crate::client::{Client, View};
+use crate::client::{Addresses, Client, GetOptions, View};
 
 /// Few files, so that clients send the same one.
 const FILES: u32 = 5;
@@ -40,10 +40,10 @@ fn hash(content: &[u8]) -> String {
 
 async fn put_and_get(mut client: prove::Client) -> Result<(), Failure> {
     let address = client.other_addresses("transfer", "port").await?.remove(0);
-    let server = tokio::task::spawn_blocking(move || chassis::resolve(&address, "the server"));
+    let server = tokio::task::spawn_blocking(move || Addresses::resolve(&address));
     let (patience, key) = (client.deadline(), client.setting("TRANSFER_KEY"));
-    let key = key.filter(|key| !key.is_empty());
-    let transfer = Client { server: server.await??, key, limit: Some(RATE), patience };
+    let key = key.map(|key| key.trim().to_owned()).filter(|key| !key.is_empty());
+    let transfer = Client { key, limit: Some(RATE), ..Client::new(server.await??, patience) };
     while client.next().await {
         let file = format!("f{}", client.random.random_range(1..=FILES));
         let (name, transfer) = (format!("{}-{file}", client.run()), transfer.clone());
@@ -83,7 +83,7 @@ fn put(transfer: &Client, name: &str, content: &[u8]) -> anyhow::Result<()> {
 
 fn get(transfer: &Client, name: &str) -> anyhow::Result<Vec<u8>> {
     let folder = tempfile::tempdir()?;
-    transfer.get(name, folder.path(), false, &mut watch(transfer))?;
+    transfer.get(name, folder.path(), GetOptions::default(), &mut watch(transfer))?;
     Ok(std::fs::read(folder.path().join(name))?)
 }
 

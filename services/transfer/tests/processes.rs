@@ -2,19 +2,25 @@
 //! with a server of the lab. Both are written from the text of the lab.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::net::UdpSocket;
+use std::fs::{self, File, Permissions};
+use std::io::Write as _;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tempfile::TempDir;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
-use transfer::client::{Client, View};
+use testing::wait::until;
+use transfer::client::{Addresses, Client, GetOptions, View};
 
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 const KEY: &str = "0123456789abcdef";
+const PLAIN: GetOptions = GetOptions { resume: false, force: false };
 
 /// A server with its own folder.
 struct Server {
@@ -42,13 +48,30 @@ impl Server {
         self.process = Process::start(env!("CARGO_BIN_EXE_transfer-server"), &self.variables);
     }
 
+    fn address(&self) -> SocketAddr {
+        self.variables["TRANSFER_ADDRESS"].parse().expect("an address")
+    }
+
     fn client(&self) -> Client {
-        let server = self.variables["TRANSFER_ADDRESS"].parse().expect("an address");
-        Client { server, key: None, limit: None, patience: DEADLINE }
+        Client::new(self.address(), DEADLINE)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join("files").join(name)
     }
 
     fn stored(&self, name: &str) -> Option<Vec<u8>> {
-        fs::read(self.folder.path().join("files").join(name)).ok()
+        fs::read(self.path(name)).ok()
+    }
+
+    /// Waits until its directory has so many entries, hidden ones included.
+    async fn until_entries(&self, count: usize) {
+        let entries = || fs::read_dir(self.path("")).expect("readable").count();
+        until(&self.process, async || (entries() == count).then_some(())).await;
+    }
+
+    async fn until_logged(&self, text: &str) {
+        until(&self.process, async || self.process.log().contains(text).then_some(())).await;
     }
 }
 
@@ -63,7 +86,11 @@ fn file(content: &[u8]) -> File {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("file");
     fs::write(&path, content).expect("written");
-    File::open(path).expect("opened")
+    File::options().read(true).write(true).open(path).expect("opened")
+}
+
+fn mode(path: &Path) -> u32 {
+    path.metadata().expect("it exists").mode() & 0o7777
 }
 
 #[test]
@@ -77,10 +104,10 @@ fn files_of_all_sizes_are_sent_and_received() {
             let (name, content) = (format!("{length} bytes"), content(length));
             client.put(file(&content), &name, false, &mut |_| true).expect("sent");
             assert!(server.stored(&name).is_some_and(|stored| stored == content), "{name}");
-            client.get(&name, folder.path(), false, &mut |_| true).expect("received");
+            client.get(&name, folder.path(), PLAIN, &mut |_| true).expect("received");
             assert!(fs::read(folder.path().join(&name)).expect("there") == content, "{name}");
         }
-        let sizes = client.list().expect("listed").into_iter().map(|entry| entry.size);
+        let sizes = client.list("").expect("listed").into_iter().map(|entry| entry.size);
         assert_eq!(sizes.collect::<Vec<_>>(), [0, 1, 5_000_000]);
     }
 }
@@ -96,7 +123,7 @@ fn a_transfer_survives_the_death_of_its_server() {
             (deaths, before) = (1, view.done);
             server.restart();
         }
-        // It continues where it was: the first chunks are not sent again.
+        // It continues where it was: the first parts are not sent again.
         assert!(deaths == 0 || view.done == 0 || view.done + 200_000 > before, "{view:?}");
         true
     };
@@ -121,9 +148,10 @@ fn an_interrupted_client_resumes() {
     };
     slow.put(source(), "a", true, &mut { from_half }).expect("sent");
     assert!(server.stored("a").is_some_and(|stored| stored == content));
-    slow.get("a", folder.path(), false, &mut { until_half }).expect_err("interrupted");
+    slow.get("a", folder.path(), PLAIN, &mut { until_half }).expect_err("interrupted");
     assert!(!folder.path().join("a").exists(), "half a file has its name");
-    slow.get("a", folder.path(), true, &mut { from_half }).expect("received");
+    slow.get("a", folder.path(), GetOptions { resume: true, ..PLAIN }, &mut { from_half })
+        .expect("received");
     assert!(started.elapsed() > Duration::from_millis(500), "8 MB faster than the limit");
     assert!(fs::read(folder.path().join("a")).expect("there") == content);
 }
@@ -154,8 +182,8 @@ fn refusals_give_the_reason() {
         format!("{:#}", sent.expect_err("refused"))
     };
     let reason = put(&client, 2_000_000, "a");
-    assert!(reason.ends_with("a: 2000000 bytes; this server takes 1048576"), "{reason}");
-    assert!(put(&client, 1, "../a").contains("leave out the folders"));
+    assert!(reason.contains("a: 2000000 bytes; this server takes 1048576"), "{reason}");
+    assert!(put(&client, 1, "../a").contains("a name is a relative path"));
     let reason = put(&Client { key: None, ..client.clone() }, 1, "a");
     assert!(reason.contains("this server needs a key: set TRANSFER_KEY"), "{reason}");
     let wrong = Some(KEY.to_uppercase());
@@ -174,9 +202,194 @@ fn refusals_give_the_reason() {
     assert!(reason.contains("1 transfers are running, which is the limit"), "{reason}");
 }
 
-/// The client of the lab: stops and waits, with five retries.
-fn send_as_in_the_lab(server: &str, name: &str, content: &[u8]) {
+#[test]
+fn a_pipe_is_sent_whole() {
+    let server = Server::start(&[]);
+    let (reader, mut writer) = std::io::pipe().expect("a pipe");
+    thread::spawn(move || writer.write_all(&content(200_000)));
+    let pipe = File::from(OwnedFd::from(reader));
+    server.client().put(pipe, "a", false, &mut |_| true).expect("sent");
+    assert!(server.stored("a").is_some_and(|stored| stored == content(200_000)));
+}
+
+/// Rewrites the first and the last byte once the first has arrived, and restores the time.
+fn rewrite_midway(file: &File) -> impl FnMut(&View) -> bool {
+    let metadata = file.metadata().expect("open");
+    move |view| {
+        if view.done > 0 {
+            file.write_all_at(b"x", 0).expect("written");
+            file.write_all_at(b"x", metadata.len() - 1).expect("written");
+            file.set_modified(metadata.modified().expect("a time")).expect("set");
+        }
+        true
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_changes_while_it_is_sent_is_not_stored() {
+    let server = Server::start(&[]);
+    let client = Client { limit: Some(300_000), ..server.client() };
+    let source = file(&content(300_000));
+    let sent = source.try_clone().expect("open");
+    let error = client.put(sent, "a", false, &mut rewrite_midway(&source)).expect_err("changed");
+    assert!(error.to_string().contains("has changed while it was sent"), "{error}");
+    assert_eq!(server.stored("a"), None);
+
+    fs::write(server.path("b"), content(300_000)).expect("written");
+    let source = File::options().write(true).open(server.path("b")).expect("opened");
+    let into = tempfile::tempdir().expect("a folder");
+    let error = client.get("b", into.path(), PLAIN, &mut rewrite_midway(&source));
+    assert!(error.expect_err("changed").to_string().contains("has changed while it was sent"));
+    assert!(!into.path().join("b").exists());
+}
+
+#[test]
+fn a_file_that_is_replaced_while_it_is_sent_arrives_as_its_old_version() {
+    let server = Server::start(&[]);
+    server.client().put(file(&content(300_000)), "a", false, &mut |_| true).expect("sent");
+    let mut replace = |view: &View| {
+        view.done == 0 || server.client().put(file(b"new"), "a", false, &mut |_| true).is_ok()
+    };
+    let into = tempfile::tempdir().expect("a folder");
+    let slow = Client { limit: Some(500_000), ..server.client() };
+    slow.get("a", into.path(), PLAIN, &mut replace).expect("received");
+    assert!(fs::read(into.path().join("a")).expect("received") == content(300_000));
+}
+
+#[test]
+fn get_replaces_a_different_file_only_with_force() {
+    let server = Server::start(&[]);
+    let (client, into) = (server.client(), tempfile::tempdir().expect("a folder"));
+    let source = file(b"new");
+    source.set_permissions(Permissions::from_mode(0o644)).expect("set");
+    client.put(source, "a", false, &mut |_| true).expect("sent");
+    let (local, other) = (into.path().join("a"), into.path().join("other"));
+    let get = |force| client.get("a", into.path(), GetOptions { force, ..PLAIN }, &mut |_| true);
+    for old in ["longer", "old"] {
+        fs::write(&local, old).expect("written");
+        assert!(format!("{:#}", get(false).expect_err(old)).contains("--force"));
+        assert_eq!(fs::read_to_string(&local).expect("kept"), old);
+    }
+    fs::set_permissions(&local, Permissions::from_mode(0o600)).expect("set");
+    get(true).expect("replaced");
+    get(false).expect("it is the same");
+    assert_eq!((fs::read(&local).expect("there"), mode(&local)), (b"new".to_vec(), 0o600));
+
+    fs::write(&other, "old").expect("written");
+    fs::remove_file(&local).and_then(|()| symlink(&other, &local)).expect("a link");
+    get(false).expect_err("a link is different");
+    get(true).expect("the link is replaced");
+    assert_eq!(fs::read(&other).expect("kept"), b"old");
+    assert_eq!(fs::read_dir(into.path()).expect("readable").count(), 2);
+}
+
+#[test]
+fn a_directory_arrives_with_its_modes_and_times() {
+    let server = Server::start(&[]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let (source, into) = (folder.path().join("top"), folder.path().join("into"));
+    fs::create_dir_all(source.join(".git/empty")).expect("created");
+    fs::write(source.join(".git/.secret"), "secret").expect("written");
+    fs::write(source.join("run"), "").expect("written");
+    symlink("/etc", source.join("link")).expect("a link");
+    let modes = [(".git/.secret", 0o600), ("run", 0o4755), (".git/empty", 0o750), (".git", 0o700)];
+    let time = UNIX_EPOCH + Duration::from_secs(1_000_000_000);
+    for (name, mode) in modes {
+        File::open(source.join(name)).and_then(|file| file.set_modified(time)).expect("set");
+        fs::set_permissions(source.join(name), Permissions::from_mode(mode)).expect("set");
+    }
+    let client = server.client();
+    let sent = client.put_path(&source, "backup/top", false, &mut |_| true).expect("sent");
+    assert_eq!((sent.files, sent.skipped), (2, vec!["backup/top/link".to_owned()]));
+    client.get("backup/top", &into, PLAIN, &mut |_| true).expect("received");
+    for top in [server.path("backup/top"), into.join("top")] {
+        assert_eq!(fs::read(top.join(".git/.secret")).expect("there"), b"secret");
+        for (name, expected) in modes {
+            let modified = top.join(name).metadata().and_then(|it| it.modified()).expect(name);
+            assert_eq!((mode(&top.join(name)), modified), (expected & 0o777, time), "{name}");
+        }
+    }
+    // A link at the receiver leads nowhere.
+    let outside = tempfile::tempdir().expect("a folder");
+    symlink(outside.path(), server.path("out")).expect("a link");
+    client.put(file(b"x"), "out/a", false, &mut |_| true).expect_err("a link");
+    symlink(outside.path(), into.join("backup")).expect("a link");
+    let forced = GetOptions { force: true, ..PLAIN };
+    client.get("backup", &into, forced, &mut |_| true).expect_err("a link");
+    assert_eq!(fs::read_dir(outside.path()).expect("readable").count(), 0);
+}
+
+#[test]
+fn every_address_of_a_server_is_tried() {
+    let server = Server::start(&[]);
+    server.client().list("").expect("it serves");
+    let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    let closed: SocketAddr = free_address().parse().expect("an address");
+    let addresses = [closed, silent.local_addr().expect("bound"), server.address()];
+    let client = Client::new(Addresses::from_iter(addresses), DEADLINE);
+    client.put(file(b"x"), "a", false, &mut |_| true).expect("sent");
+    let error = Client::new(closed, Duration::from_millis(100)).list("").expect_err("closed");
+    assert!(error.to_string().contains("nothing listens on this UDP port"), "{error}");
+}
+
+#[tokio::test]
+async fn abandoned_transfers_leave_no_more_than_the_limit() {
+    let server = Server::start(&[("TRANSFER_RESUME_FILES", "1")]);
+    let slow = Client { limit: Some(100_000), ..server.client() };
+    for name in ["a", "b", "c"] {
+        let until_begun = &mut |view: &View| view.done == 0;
+        slow.put(file(&content(1_000_000)), name, false, until_begun).expect_err("interrupted");
+    }
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    for message in ["s|0|half|6", "d|1|abc"] {
+        ask(&socket, server.address(), message.as_bytes());
+    }
+    server.until_logged("failed half").await;
+    server.until_entries(1).await;
+}
+
+#[tokio::test]
+async fn greetings_alone_take_neither_disk_nor_sessions() {
+    let server = Server::start(&[("TRANSFER_SESSIONS", "4"), ("TRANSFER_RESERVE_MIB", "0")]);
+    server.client().list("").expect("it serves");
+    // Together they announce more than the disk has.
+    let size = (chassis::platform::free_space(&server.path("")).expect("a disk") / 2).min(1 << 35);
+    for number in 0..20 {
+        let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+        let start = format!("s|0|{number}|{size}");
+        for _ in 0..2 {
+            assert_eq!(ask(&socket, server.address(), start.as_bytes()), "a|1|1200");
+        }
+    }
+    assert_eq!(fs::read_dir(server.path("")).expect("readable").count(), 0);
+    server.client().put(file(b"x"), "a", false, &mut |_| true).expect("sent");
+}
+
+#[tokio::test]
+async fn rejected_datagrams_are_logged_and_names_stay_secret() {
+    let server = Server::start(&[("TRANSFER_KEY", KEY)]);
+    let client = Client { key: Some(KEY.to_owned()), ..server.client() };
+    client.put(file(b"x"), "salaries", false, &mut |_| true).expect("sent");
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    for (message, logged) in [("s,0,a,0", "`s,0,a,0` is not like"), ("s|0|a|0", "needs a key")] {
+        socket.send_to(message.as_bytes(), server.address()).expect("sent");
+        server.until_logged(logged).await;
+    }
+    server.until_logged("stored a file").await;
+    assert!(server.stored("a").is_none() && !server.process.log().contains("salaries"));
+}
+
+/// Sends a message until something answers.
+fn ask(socket: &UdpSocket, server: SocketAddr, message: &[u8]) -> String {
+    socket.set_read_timeout(Some(Duration::from_millis(500))).expect("set");
+    let mut buffer = [0; 1024];
+    let attempt = |_| socket.send_to(message, server).and_then(|_| socket.recv(&mut buffer)).ok();
+    let length = (0..120).find_map(attempt).expect("an answer");
+    String::from_utf8_lossy(&buffer[..length]).into_owned()
+}
+
+/// The client of the lab: stops and waits, with five retries.
+fn send_as_in_the_lab(socket: &UdpSocket, server: SocketAddr, bar: &str, content: &[u8]) {
     socket.set_read_timeout(Some(Duration::from_millis(500))).expect("set");
     let ask = |message: &[u8], seqno: usize| {
         for _ in 0..=5 {
@@ -184,7 +397,7 @@ fn send_as_in_the_lab(server: &str, name: &str, content: &[u8]) {
             let mut buffer = [0; 1024];
             while let Ok((length, _)) = socket.recv_from(&mut buffer) {
                 let text = std::str::from_utf8(&buffer[..length]).expect("an acknowledgement");
-                let words = text.split(" | ").map(str::to_owned).collect::<Vec<_>>();
+                let words = text.split(bar).map(str::to_owned).collect::<Vec<_>>();
                 if words[0] == "a" && words[1].parse() == Ok(seqno + 1) {
                     return words;
                 }
@@ -192,38 +405,39 @@ fn send_as_in_the_lab(server: &str, name: &str, content: &[u8]) {
         }
         panic!("the server is malfunctioning");
     };
-    let start = format!("s | 0 | {name} | {}", content.len());
+    let start = format!("s{bar}0{bar}a | b.txt{bar}{}", content.len());
     let buffer: usize = ask(start.as_bytes(), 0)[2].parse().expect("a number");
     for (seqno, data) in (1..).zip(content.chunks(buffer - "d | 1000 | ".len())) {
-        ask(&[format!("d | {seqno} | ").as_bytes(), data].concat(), seqno);
+        ask(&[format!("d{bar}{seqno}{bar}").as_bytes(), data].concat(), seqno);
     }
 }
 
-/// The server of the lab, for one file. It repeats acknowledgements and ignores other messages.
-fn receive_as_in_the_lab(socket: &UdpSocket, buffer: usize) -> (String, Vec<u8>) {
+/// The server of the lab, for one file. It repeats acknowledgements and ignores other messages. As
+/// in Python, a number may have spaces around it.
+fn receive_as_in_the_lab(socket: &UdpSocket, bar: &str) -> (String, Vec<u8>) {
     let (mut name, mut size, mut next, mut content) = (String::new(), usize::MAX, 0, Vec::new());
     while content.len() < size {
-        let mut message = vec![0; buffer];
+        let mut message = [0; 1024];
         let (length, client) = socket.recv_from(&mut message).expect("a message");
-        let words = message[..length].splitn(3, |byte| *byte == b'|').collect::<Vec<_>>();
-        let text = |word: &[u8]| String::from_utf8_lossy(word).trim().to_owned();
-        let seqno = text(words[1]).parse::<usize>().expect("a number");
-        let answer = match message[0] {
-            b's' => {
-                let (file, total) = text(words[2])
-                    .split_once(" | ")
-                    .map(|it| (it.0.to_owned(), it.1.parse()))
-                    .expect("a size");
-                (name, size, next) = (file, total.expect("a number"), seqno + 1);
-                format!("a | {next} | {buffer}")
+        // One character for each byte.
+        let text = message[..length].iter().copied().map(char::from).collect::<String>();
+        let [kind, seqno, rest] = text.splitn(3, bar).collect::<Vec<_>>()[..] else { continue };
+        let seqno = seqno.trim().parse::<usize>().expect("a number");
+        let answer = match kind.trim() {
+            "s" => {
+                let (file, total) = rest.split_once(bar).expect("a size");
+                (name, size) = (file.to_owned(), total.trim().parse().expect("a number"));
+                next = seqno + 1;
+                format!("a{bar}{next}{bar}{}", message.len())
             }
-            b'd' => {
+            "d" => {
                 if seqno == next {
-                    content.extend_from_slice(&words[2][1..]);
+                    content.extend(rest.chars().map(|byte| byte as u8));
                     next += 1;
                 }
-                format!("a | {next}")
+                format!("a{bar}{next}")
             }
+            "end" => break,
             _ => continue,
         };
         socket.send_to(answer.as_bytes(), client).expect("sent");
@@ -234,29 +448,49 @@ fn receive_as_in_the_lab(socket: &UdpSocket, buffer: usize) -> (String, Vec<u8>)
 #[test]
 fn a_client_of_the_lab_sends_to_our_server() {
     let server = Server::start(&[]);
-    server.client().list().expect("it serves");
-    for length in [0, 1, 100_000] {
-        let content = content(length);
-        send_as_in_the_lab(&server.variables["TRANSFER_ADDRESS"], "a | b.txt", &content);
-        assert_eq!(server.stored("a | b.txt"), Some(content));
+    server.client().list("").expect("it serves");
+    for bar in [" | ", "|"] {
+        let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+        // The same start message twice from one port, with new content.
+        for content in [Vec::new(), vec![b' '], vec![b'|'], content(100_000)] {
+            send_as_in_the_lab(&socket, server.address(), bar, &content);
+            assert_eq!(server.stored("a | b.txt"), Some(content));
+        }
     }
 }
 
 #[test]
 fn our_client_sends_to_a_server_of_the_lab() {
+    for bar in [" | ", "|"] {
+        let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+        let client = Client::new(socket.local_addr().expect("bound"), DEADLINE);
+        let receiving = thread::spawn(move || receive_as_in_the_lab(&socket, bar));
+        let content = content(50_000);
+        let sent = client.put(file(&content), "a.txt", false, &mut |_| true).expect("sent");
+        assert!(sent.is_unverified);
+        assert_eq!(receiving.join().expect("received"), ("a.txt".to_owned(), content));
+    }
+}
+
+#[test]
+fn a_server_of_the_lab_never_gets_the_end_of_a_changed_file() {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let server = socket.local_addr().expect("bound");
-    let client = Client { server, key: None, limit: None, patience: DEADLINE };
-    let receiving = thread::spawn(move || receive_as_in_the_lab(&socket, 1024));
-    let content = content(50_000);
-    client.put(file(&content), "a.txt", false, &mut |_| true).expect("sent");
-    assert_eq!(receiving.join().expect("received"), ("a.txt".to_owned(), content));
+    let own = socket.try_clone().expect("open");
+    let receiving = thread::spawn(move || receive_as_in_the_lab(&socket, "|"));
+    let client = Client { limit: Some(50_000), ..Client::new(server, DEADLINE) };
+    let source = file(&content(50_000));
+    let sent = source.try_clone().expect("open");
+    let error = client.put(sent, "a", false, &mut rewrite_midway(&source)).expect_err("changed");
+    assert!(error.to_string().contains("has changed while it was sent"), "{error}");
+    own.send_to(b"end|0|", server).expect("sent");
+    assert!(receiving.join().expect("received").1.len() < 50_000);
 }
 
 #[tokio::test]
 async fn commands_find_the_server_that_runs_here() {
     let server = Server::start(&[]);
-    server.client().list().expect("it serves");
+    server.client().list("").expect("it serves");
     let shell =
         Shell::new(&transfer::COMMANDS, &[server.variables["TRANSFER_SIDE_ADDRESS"].clone()]);
     let folder = server.folder.path();
@@ -268,6 +502,8 @@ async fn commands_find_the_server_that_runs_here() {
     assert_eq!(listed.text, "NAME  SIZE\none   1 B\ntwo   2 B\n");
     shell.succeed(&format!("get two --into {}", path("received"))).await;
     assert_eq!(fs::read_to_string(folder.join("received/two")).expect("received"), "22");
+    let twice = shell.fail(&format!("put {} {}", path("two"), path("received/two")), 1).await;
+    assert!(twice.contains("two files would get this name"), "{twice}");
     let missing = shell.fail("get three", 1).await;
     assert!(missing.contains("three: no such file"), "{missing}");
     let checked = shell.succeed("check --during 0.5").await;

@@ -84,7 +84,7 @@ impl Task {
 
 /// Sends a file with our client, and prints how long it took and how far it was when.
 fn send(server: SocketAddr, file: &PathBuf, name: &str, key: Option<String>) -> anyhow::Result<()> {
-    let client = Client { server, key, limit: None, patience: Duration::from_secs(10) };
+    let client = Client { key, ..Client::new(server, Duration::from_secs(10)) };
     let (file, started, mut progress) = (File::open(file)?, Instant::now(), Vec::new());
     client.put(file, name, false, &mut |view| {
         progress.push((started.elapsed().as_secs_f64(), view.done));

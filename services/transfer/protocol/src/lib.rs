@@ -7,7 +7,7 @@
 //! ```text
 //! client                                 server
 //! greet: put notes.txt, 2000 bytes   →
-//!                                    ←   welcome, from chunk 0
+//!                                    ←   welcome, from byte 0
 //! data 0, data 1                     →
 //!                                    ←   ack 0..2
 //! whole: the hash of the file        →
@@ -20,6 +20,7 @@
 //!   file. The document's protocol has no hash: there the number of bytes decides.
 //! - Each end learns how the transfer ended, or gives up after a limited silence.
 //! - When either end restarts, the transfer continues after the bytes that arrived in order.
+//! - The transfer continues when the path begins to drop long datagrams, in either direction.
 //!
 //! # Limits
 //!
@@ -34,12 +35,16 @@
 //!
 //! | file | what it contains |
 //! |---|---|
+//! | `message.rs` | what two ends of ours send |
 //! | `document.rs` | stop and wait |
 //! | `sender.rs`, `receiver.rs` | the window, loss detection, acknowledgements |
 //! | `bbr.rs` | how fast to send |
+//! | `path.rs` | how long a datagram may be: path MTU discovery |
 
 mod bbr;
 pub mod document;
+mod message;
+mod path;
 mod ranges;
 mod receiver;
 mod sender;
@@ -49,23 +54,22 @@ use std::time::Duration;
 use protocol::{Input, NodeId, Outbox, Protocol};
 use serde::{Deserialize, Serialize};
 
+use self::document::Style;
+pub use self::message::{Action, Attributes, Greeting, Message, Packet, Welcome};
+use self::path::Path;
 use self::receiver::Receiver;
 use self::sender::Sender;
 
-/// The bytes of a file in each datagram, whatever a client asks for.
-const CHUNK_RANGE: std::ops::RangeInclusive<u64> = 1..=60_000;
 /// The first pause between two greetings. Each is longer by as much.
 const GREETING_INTERVAL: Duration = Duration::from_millis(100);
 const GREETING_INTERVAL_LIMIT: Duration = Duration::from_millis(500);
-/// After so many unanswered greetings a client tries the document's protocol.
+/// After so many unanswered greetings a client tries the document's protocol as well.
 const GREETING_LIMIT: u32 = 4;
-/// After so many unanswered greetings a client tries shorter datagrams.
-const LONG_GREETING_LIMIT: u32 = 2;
-/// With this, headers included, a datagram passes wherever IPv6 does (1,280 bytes).
-const SHORT_CHUNK: u64 = 1_150;
 /// How long a transfer that has begun survives a silent peer.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(30);
 const SERVER_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a server waits for the message that follows a greeting.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a receiver asks a silent sender whether it is still there.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -77,138 +81,6 @@ pub struct Part {
     pub at: u64,
     /// The number of bytes.
     pub length: u64,
-}
-
-/// A file in chunks of equal length, of which the last may be shorter.
-#[derive(Clone, Copy, Debug)]
-struct Chunks {
-    size: u64,
-    length: u64,
-}
-
-impl Chunks {
-    fn count(self) -> u64 {
-        self.size.div_ceil(self.length)
-    }
-
-    fn part(self, chunk: u64) -> Part {
-        let at = chunk.saturating_mul(self.length).min(self.size);
-        Part { at, length: self.length.min(self.size - at) }
-    }
-}
-
-/// A message, and the transfer that it belongs to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Packet {
-    /// The number of the greeting until the server has named the session.
-    pub id: u64,
-    /// The content.
-    pub message: Message,
-}
-
-/// A request of a client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Action {
-    /// To send a file.
-    Put {
-        /// Its name at the server.
-        name: String,
-        /// Its bytes.
-        size: u64,
-        /// Another number when the file has changed.
-        version: u64,
-        /// Whether to continue an earlier transfer.
-        resume: bool,
-    },
-    /// To receive a file.
-    Get {
-        /// Its name at the server.
-        name: String,
-    },
-    /// To receive the list of files.
-    List,
-}
-
-/// The first message of a client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Greeting {
-    /// The request.
-    pub action: Action,
-    /// The bytes of the file in each datagram. The greeting is as long as such a datagram, so that
-    /// only lengths that the path carries are answered.
-    pub chunk: u64,
-    /// The most bytes per second.
-    pub limit: Option<u64>,
-}
-
-/// The answer to a greeting.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Welcome {
-    /// Names the transfer from now on. A client with a forged address does not learn it, and
-    /// therefore cannot make the server send a file there.
-    pub session: u64,
-    /// The bytes of the file.
-    pub size: u64,
-    /// Another number when the file has changed.
-    pub version: u64,
-    /// The bytes of the file in each datagram, as in the greeting that is answered.
-    pub chunk: u64,
-    /// The first chunk that the server wants.
-    pub from: u64,
-    /// The most bytes per second.
-    pub limit: Option<u64>,
-}
-
-impl Welcome {
-    fn chunks(&self) -> Chunks {
-        Chunks { size: self.size, length: self.chunk }
-    }
-}
-
-/// A message between two ends.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Message {
-    /// A client asks.
-    Greet(Greeting),
-    /// The server agrees.
-    Welcome(Welcome),
-    /// The client wants the file from this chunk on. Repeated when the server is silent.
-    Begin(u64),
-    /// A part of the file.
-    #[serde(skip)]
-    Data {
-        /// Unique to each packet, also when the same chunk is sent again.
-        number: u64,
-        /// The sender has forgotten the packets before this one.
-        least: u64,
-        /// Which part of the file.
-        chunk: u64,
-        /// The bytes.
-        part: Part,
-    },
-    /// Packets that have arrived.
-    Ack {
-        /// Their numbers as start and end (exclusive), the highest first.
-        ranges: Vec<(u64, u64)>,
-    },
-    /// The view of the sender, for the observers of the receiver.
-    Progress(View),
-    /// Everything has arrived. Repeated until the file is stored.
-    Whole {
-        /// Of the whole file. `None` while the sender computes it.
-        hash: Option<String>,
-    },
-    /// The file has its name.
-    Stored,
-    /// The transfer fails.
-    Refused(String),
-    /// The server knows no such transfer. It may have restarted.
-    Unknown,
-    /// A message of the document, which has no id.
-    #[serde(skip)]
-    Document(document::Message),
 }
 
 /// The timers of a transfer.
@@ -235,6 +107,8 @@ pub enum Request {
     Stored,
     /// The driver cannot go on.
     Fail(String),
+    /// The user stops the client, and may resume later.
+    Interrupt,
 }
 
 /// Output for the driver.
@@ -248,8 +122,10 @@ pub enum Notice {
     Done,
     /// The transfer has failed.
     Failed(String),
-    /// The received bytes are not those of the sender: delete them. The transfer begins again.
+    /// The received bytes are wrong, or cannot be resumed: delete them.
     Discard,
+    /// Send from a new port, so that a server of the document sees a new client.
+    ChangePort,
     /// The transfer can be forgotten.
     Closed,
 }
@@ -288,6 +164,8 @@ pub struct View {
     pub sent: u64,
     /// Packets that were lost.
     pub lost: u64,
+    /// The longest datagram that the path is known to carry, in bytes.
+    pub datagram: u64,
 }
 
 /// Where a message goes: the outbox, with the address written on everything.
@@ -314,11 +192,14 @@ enum Side {
         greeting: Greeting,
         /// Whether to speak the document's protocol with a server that does not answer.
         may_fall_back: bool,
+        /// The longest silence of a server that has answered.
+        silence_timeout: Duration,
     },
     Server {
         /// The id of the greeting, which the client may repeat.
         greeting: u64,
         welcome: Welcome,
+        overhead: u64,
     },
     /// A server of the document, with the message that opened the transfer.
     Document(document::Message),
@@ -359,57 +240,69 @@ impl Transfer {
         may_fall_back: bool,
         patience: Duration,
     ) -> Self {
-        let side = Side::Client { greeting, may_fall_back };
+        let side = Side::Client { greeting, may_fall_back, silence_timeout: CLIENT_PATIENCE };
         let phase = Phase::Greeting(0);
         Self { peer, id, side, phase, patience, heard_at: Duration::ZERO }
     }
 
-    /// The end of a server that agrees to the greeting with this id. `progress` is the number of
-    /// bytes that it has from an earlier transfer, if the client sends the file.
-    pub fn server(
-        peer: NodeId,
-        greeting_id: u64,
-        greeting: &Greeting,
-        mut welcome: Welcome,
-        progress: u64,
-    ) -> Self {
-        welcome.chunk = greeting.chunk.clamp(*CHUNK_RANGE.start(), *CHUNK_RANGE.end());
-        welcome.from = progress / welcome.chunk;
-        let chunks = welcome.chunks();
-        let phase = match greeting.action {
-            Action::Put { .. } => Phase::Receiving(Receiver::new(chunks, welcome.from)),
-            Action::Get { .. } | Action::List => Phase::Found(welcome.clone()),
-        };
-        let id = welcome.session;
-        let side = Side::Server { greeting: greeting_id, welcome };
-        Self { peer, id, side, phase, patience: SERVER_PATIENCE, heard_at: Duration::ZERO }
+    /// Makes a client give up when its server is silent for so long during the transfer.
+    pub fn set_silence_timeout(&mut self, timeout: Duration) {
+        if let Side::Client { silence_timeout, .. } = &mut self.side {
+            *silence_timeout = timeout;
+        }
     }
 
-    /// The end of a server that a client of the document has sent this start message. `buffer` is
-    /// the longest datagram that the client may send.
-    pub fn document_server(peer: NodeId, start: document::Message, buffer: u64) -> Option<Self> {
-        let document::Message::Start { seqno, size, .. } = start else { return None };
-        let receiver = document::Receiver::new(seqno, size, buffer);
+    /// The end of a server that agrees to the greeting with this id.
+    pub fn server(peer: NodeId, greeting_id: u64, greeting: &Greeting, welcome: Welcome) -> Self {
+        let phase = match greeting.action {
+            Action::Put { .. } => Phase::Receiving(Receiver::new(welcome.size, welcome.from)),
+            Action::Get { .. } => Phase::Found(welcome.clone()),
+        };
+        let id = welcome.session;
+        let side = Side::Server { greeting: greeting_id, welcome, overhead: greeting.overhead };
+        Self { peer, id, side, phase, patience: HANDSHAKE_TIMEOUT, heard_at: Duration::ZERO }
+    }
+
+    /// The end of a server that a client of the document has sent this start message. `limit` is
+    /// the most bytes per second.
+    pub fn document_server(
+        peer: NodeId,
+        start: document::Message,
+        limit: Option<u64>,
+    ) -> Option<Self> {
+        let document::Message::Start { seqno, size, style, .. } = start else { return None };
+        let receiver = document::Receiver::new(seqno, size, style, limit);
         let phase = Phase::ReceivingFromDocument(receiver);
         let (side, patience) = (Side::Document(start), document::SILENCE_LIMIT);
         Some(Self { peer, id: 0, side, phase, patience, heard_at: Duration::ZERO })
+    }
+
+    /// Whether this end speaks the document's protocol, which has no hash and no attributes.
+    pub fn is_stop_and_wait(&self) -> bool {
+        matches!(self.phase, Phase::SendingToDocument(_) | Phase::ReceivingFromDocument(_))
     }
 
     /// Whether this message opened this end of a server, so that its client repeats it.
     pub fn was_opened_by(&self, packet: &Packet) -> bool {
         match (&self.side, &packet.message) {
             (Side::Server { greeting, .. }, Message::Greet(_)) => *greeting == packet.id,
-            (Side::Document(start), Message::Document(message)) => start == message,
+            // After the last byte, the same message announces new content of the same size.
+            (Side::Document(start), Message::Document(message)) => {
+                let view = self.view();
+                start == message && (view.done < view.size || view.size == 0)
+            }
             _ => false,
         }
     }
 
     /// Whether a packet belongs to this transfer, and not to one before a restart.
     pub fn is_addressed_by(&self, packet: &Packet) -> bool {
-        if let Message::Document(message) = &packet.message {
-            return !message.is_start() || self.was_opened_by(packet);
+        match (&self.side, &packet.message) {
+            (Side::Server { .. }, Message::Document(_)) => false,
+            (_, Message::Document(message)) => !message.is_start() || self.was_opened_by(packet),
+            (Side::Document(_), _) => false,
+            _ => packet.id == self.id || self.was_opened_by(packet),
         }
-        packet.id == self.id || self.was_opened_by(packet)
     }
 
     /// The state that observers see.
@@ -421,15 +314,6 @@ impl Transfer {
             Phase::ReceivingFromDocument(receiver) => receiver.view(),
             Phase::Stored(view) => view.clone(),
             Phase::Greeting(_) | Phase::Found(_) => View::default(),
-        }
-    }
-
-    /// The bytes of the file in each datagram.
-    pub fn chunk(&self) -> usize {
-        match &self.side {
-            Side::Client { greeting, .. } => greeting.chunk as usize,
-            Side::Server { welcome, .. } => welcome.chunk as usize,
-            Side::Document(_) => 0,
         }
     }
 
@@ -448,7 +332,7 @@ impl Transfer {
         port.out.arm(Timer::Silence, self.patience);
         match (&self.side, &self.phase) {
             (Side::Client { .. }, _) => self.greet(port),
-            (Side::Server { greeting, welcome }, _) => {
+            (Side::Server { greeting, welcome, .. }, _) => {
                 port.id = *greeting;
                 port.send(Message::Welcome(welcome.clone()));
             }
@@ -457,33 +341,58 @@ impl Transfer {
         }
     }
 
-    /// Sends the next greeting, or falls back to the document's protocol.
+    /// Sends the next greeting, and after some of them the document's start message too.
     fn greet(&mut self, port: &mut Port<'_>) {
-        let (Side::Client { greeting, may_fall_back }, Phase::Greeting(sent)) =
-            (&mut self.side, &mut self.phase)
+        let (Side::Client { greeting, may_fall_back, .. }, Phase::Greeting(sent)) =
+            (&self.side, &mut self.phase)
         else {
             return;
         };
+        *sent += 1;
+        port.send(Message::Greet(greeting.clone()));
         if let Action::Put { name, size, .. } = &greeting.action
             && *may_fall_back
-            && *sent == GREETING_LIMIT
+            && *sent > GREETING_LIMIT
         {
-            let sender = document::Sender::new(name.clone(), *size);
-            sender.send(port);
-            self.phase = Phase::SendingToDocument(sender);
-            return;
+            let style = Style::of_attempt(*sent - GREETING_LIMIT);
+            let (name, size) = (name.clone(), *size);
+            port.send_document(document::Message::Start { seqno: 0, name, size, style });
         }
-        *sent += 1;
-        if *sent == LONG_GREETING_LIMIT + 1 {
-            greeting.chunk = greeting.chunk.min(SHORT_CHUNK);
-        }
-        port.send(Message::Greet(greeting.clone()));
         port.out.arm(Timer::Retry, (GREETING_INTERVAL * *sent).min(GREETING_INTERVAL_LIMIT));
+    }
+
+    /// A server of the document has answered a start message.
+    fn fall_back(&mut self, now: Duration, ack: document::Message, port: &mut Port<'_>) {
+        let (Side::Client { greeting, may_fall_back: true, .. }, &Phase::Greeting(sent)) =
+            (&self.side, &self.phase)
+        else {
+            return;
+        };
+        let (Action::Put { name, size, resume, .. }, true) =
+            (&greeting.action, sent > GREETING_LIMIT)
+        else {
+            return;
+        };
+        let document::Message::Ack { next: 1, buffer, style } = ack else { return };
+        if *resume {
+            let reason = "this server speaks the protocol of Lab 1: leave out --resume";
+            return port.out.notify(Notice::Failed(reason.to_owned()));
+        }
+        let mut sender = document::Sender::new(name.clone(), *size, style, greeting.limit);
+        if style == Style::Bare && Style::of_attempt(sent - GREETING_LIMIT) == Style::Spaced {
+            // This server has taken our spaces for a part of the name, so we start again.
+            port.out.notify(Notice::ChangePort);
+            port.out.arm(Timer::Retry, GREETING_INTERVAL);
+        } else {
+            sender.acknowledge(now, 1, buffer, port);
+        }
+        self.phase = Phase::SendingToDocument(sender);
+        self.patience = CLIENT_PATIENCE;
     }
 
     /// Asks a server that has forgotten the transfer to continue it.
     fn greet_again(&mut self, port: &mut Port<'_>) {
-        let Side::Client { greeting, may_fall_back } = &mut self.side else { return };
+        let Side::Client { greeting, may_fall_back, .. } = &mut self.side else { return };
         if let Action::Put { resume, .. } = &mut greeting.action {
             *resume = true;
         }
@@ -496,23 +405,28 @@ impl Transfer {
 
     fn receive(&mut self, now: Duration, message: Message, port: &mut Port<'_>) {
         self.heard_at = now;
+        if self.patience == HANDSHAKE_TIMEOUT
+            && matches!(self.side, Side::Server { .. })
+            && !matches!(message, Message::Greet(_))
+        {
+            self.patience = SERVER_PATIENCE;
+        }
         match (&mut self.phase, message) {
             (_, Message::Greet(_)) => self.open(port),
-            (Phase::Greeting(_), Message::Welcome(welcome))
-                if CHUNK_RANGE.contains(&welcome.chunk) =>
-            {
-                self.enter(now, welcome, port);
-            }
+            (Phase::Greeting(_), Message::Welcome(welcome)) => self.enter(now, welcome, port),
+            (Phase::Greeting(_), Message::Document(ack)) => self.fall_back(now, ack, port),
             (Phase::Found(welcome), Message::Begin(from)) => {
-                let mut sender = Sender::new(now, welcome.chunks(), from, welcome.limit);
+                let Side::Server { overhead, .. } = self.side else { return };
+                let path = Path::new(overhead);
+                let mut sender = Sender::new(now, from..welcome.size, path, welcome.limit);
                 sender.transmit(now, port);
                 self.phase = Phase::Sending(sender.into());
             }
             (Phase::Sending(sender), Message::Ack { ranges }) => {
                 sender.acknowledge(now, &ranges, port);
             }
-            (Phase::Receiving(receiver), Message::Data { number, least, chunk, part }) => {
-                receiver.receive((number, least), chunk, part, port);
+            (Phase::Receiving(receiver), Message::Data { number, least, to, part }) => {
+                receiver.receive((number, least), to, part, port);
             }
             (Phase::Receiving(receiver), Message::Progress(view)) => receiver.sender = view,
             (Phase::Receiving(receiver), Message::Whole { hash }) => {
@@ -531,8 +445,16 @@ impl Transfer {
                 port.send(Message::Stored);
             }
             (_, Message::Unknown) => self.greet_again(port),
-            (_, Message::Refused(reason)) => port.out.notify(Notice::Failed(reason)),
-            (phase, Message::Document(message)) => phase.receive_document(message, port),
+            (phase, Message::Refused(reason)) => {
+                if matches!(phase, Phase::Receiving(_)) {
+                    port.out.notify(Notice::Discard);
+                }
+                port.out.notify(Notice::Failed(reason));
+            }
+            (_, Message::Interrupted) => {
+                port.out.notify(Notice::Failed("the client was interrupted".to_owned()));
+            }
+            (phase, Message::Document(message)) => phase.receive_document(now, message, port),
             // Late or repeated.
             _ => (),
         }
@@ -540,18 +462,18 @@ impl Transfer {
 
     /// The server agrees.
     fn enter(&mut self, now: Duration, welcome: Welcome, port: &mut Port<'_>) {
-        let Side::Client { greeting, .. } = &self.side else { return };
-        (self.id, self.patience) = (welcome.session, CLIENT_PATIENCE);
+        let Side::Client { greeting, silence_timeout, .. } = &self.side else { return };
+        (self.id, self.patience) = (welcome.session, *silence_timeout);
         port.id = self.id;
         self.phase = match greeting.action {
             Action::Put { size, .. } => {
-                let chunks = Chunks { size, length: welcome.chunk };
+                let path = Path::new(greeting.overhead);
                 let limit = greeting.limit.into_iter().chain(welcome.limit).min();
-                let mut sender = Sender::new(now, chunks, welcome.from, limit);
+                let mut sender = Sender::new(now, welcome.from..size, path, limit);
                 sender.transmit(now, port);
                 Phase::Sending(sender.into())
             }
-            Action::Get { .. } | Action::List => {
+            Action::Get { .. } => {
                 port.out.notify(Notice::Found(welcome.clone()));
                 Phase::Found(welcome)
             }
@@ -561,7 +483,7 @@ impl Transfer {
     fn handle(&mut self, request: Request, port: &mut Port<'_>) {
         match (&mut self.phase, request) {
             (Phase::Found(welcome), Request::Resume(progress)) => {
-                let receiver = Receiver::new(welcome.chunks(), progress / welcome.chunk);
+                let receiver = Receiver::new(welcome.size, progress);
                 port.send(Message::Begin(receiver.from));
                 port.out.arm(Timer::Retry, ASK_INTERVAL);
                 self.phase = Phase::Receiving(receiver);
@@ -583,9 +505,15 @@ impl Transfer {
                 self.linger(port);
             }
             (_, Request::Fail(reason)) => {
-                port.send(Message::Refused(reason.clone()));
+                // A peer of the document may take any answer for an acknowledgement.
+                if !self.is_stop_and_wait() {
+                    port.send(Message::Refused(reason.clone()));
+                }
+                port.out.notify(Notice::Discard);
                 port.out.notify(Notice::Failed(reason));
             }
+            (Phase::SendingToDocument(_), Request::Interrupt) => (),
+            (_, Request::Interrupt) => port.send(Message::Interrupted),
             (_, Request::Resume(_) | Request::Hashed(_) | Request::Stored) => (),
         }
     }
@@ -640,7 +568,7 @@ impl Transfer {
                 port.out.notify(Notice::Closed);
             }
             _ => {
-                let seconds = self.patience.as_secs();
+                let seconds = self.patience.as_secs_f32();
                 port.out.notify(Notice::Failed(format!("no answer for {seconds} s")));
             }
         }
@@ -648,15 +576,15 @@ impl Transfer {
 }
 
 impl Phase {
-    fn receive_document(&mut self, message: document::Message, port: &mut Port<'_>) {
+    fn receive_document(&mut self, now: Duration, message: document::Message, port: &mut Port<'_>) {
         use document::Message::{Ack, Data, Start};
         match (self, message) {
-            (Self::SendingToDocument(sender), Ack { next, buffer }) => {
-                sender.acknowledge(next, buffer, port);
+            (Self::SendingToDocument(sender), Ack { next, buffer, .. }) => {
+                sender.acknowledge(now, next, buffer, port);
             }
             (Self::ReceivingFromDocument(receiver), Start { .. }) => receiver.start(port),
-            (Self::ReceivingFromDocument(receiver), Data { seqno, part }) => {
-                receiver.receive(seqno, part, port);
+            (Self::ReceivingFromDocument(receiver), Data { seqno, part, .. }) => {
+                receiver.receive(now, seqno, part, port);
             }
             _ => (),
         }
@@ -696,6 +624,10 @@ impl Protocol for Transfer {
             }
             (Input::Timeout(Timer::Send), Phase::Sending(sender)) => sender.transmit(now, port),
             (Input::Timeout(Timer::Ack), Phase::Receiving(receiver)) => receiver.acknowledge(port),
+            (Input::Timeout(Timer::Send), Phase::SendingToDocument(sender)) => sender.send(port),
+            (Input::Timeout(Timer::Ack), Phase::ReceivingFromDocument(receiver)) => {
+                receiver.acknowledge(port);
+            }
             (Input::Timeout(_) | Input::Unreachable(_), _) => (),
         }
     }

@@ -1,6 +1,8 @@
-//! A set of numbers, kept as ranges: chunks of a file, or numbers of packets.
+//! A set of numbers, kept as ranges: bytes of a file, or numbers of packets.
 
 use std::collections::BTreeMap;
+
+use crate::Part;
 
 /// Disjoint ranges by their start, with their end (exclusive).
 #[derive(Clone, Debug, Default)]
@@ -11,30 +13,34 @@ impl Ranges {
         Self((start < end).then_some((start, end)).into_iter().collect())
     }
 
-    /// Adds a number. Returns false if it is already there.
-    pub(crate) fn insert(&mut self, number: u64) -> bool {
-        let mut start = number;
-        if let Some((&before, end)) = self.0.range_mut(..=number).next_back() {
-            if number < *end {
-                return false;
-            }
-            if number == *end {
-                *end += 1;
-                start = before;
-            }
+    /// Adds the numbers from `start` to `end` (exclusive). Returns false if none of them is new.
+    pub(crate) fn insert(&mut self, mut start: u64, mut end: u64) -> bool {
+        let before = self.0.range(..=start).next_back().filter(|(_, reach)| start <= **reach);
+        if end <= before.map_or(start, |(_, reach)| *reach) {
+            return false;
         }
-        let end = self.0.remove(&(number + 1)).unwrap_or(number + 1);
+        start = before.map_or(start, |(before, _)| *before);
+        while let Some((&next, &reach)) = self.0.range(start + 1..=end).next() {
+            self.0.remove(&next);
+            end = end.max(reach);
+        }
         self.0.insert(start, end);
         true
     }
 
-    /// Removes and returns the smallest number.
-    pub(crate) fn take_first(&mut self) -> Option<u64> {
-        let (start, end) = self.0.pop_first()?;
-        if start + 1 < end {
-            self.0.insert(start + 1, end);
+    /// Removes and returns the smallest numbers that follow each other, at most `length` of them.
+    pub(crate) fn take_first(&mut self, length: u64) -> Option<Part> {
+        let (at, end) = self.0.pop_first()?;
+        let length = length.min(end - at);
+        if at + length < end {
+            self.0.insert(at + length, end);
         }
-        Some(start)
+        Some(Part { at, length })
+    }
+
+    /// The length of the first range.
+    pub(crate) fn first_length(&self) -> u64 {
+        self.0.first_key_value().map_or(0, |(start, end)| end - start)
     }
 
     /// Removes all ranges that end at or before `least`.
@@ -67,11 +73,20 @@ mod tests {
     #[test]
     fn neighbours_join() {
         let mut ranges = Ranges::of(5, 7);
-        assert!([8, 0, 7, 1].into_iter().all(|number| ranges.insert(number)));
-        assert!([0, 5, 8].into_iter().all(|number| !ranges.insert(number)));
+        assert!([8, 0, 7, 1].into_iter().all(|number| ranges.insert(number, number + 1)));
+        assert!([0, 5, 8].into_iter().all(|number| !ranges.insert(number, number + 1)));
         assert_eq!(ranges.newest().collect::<Vec<_>>(), [(5, 9), (0, 2)]);
-        assert_eq!((ranges.prefix(), ranges.take_first(), ranges.prefix()), (2, Some(0), 0));
+        let first = Some(Part { at: 0, length: 1 });
+        assert_eq!((ranges.prefix(), ranges.take_first(1), ranges.prefix()), (2, first, 0));
         ranges.forget_before(8);
         assert_eq!(ranges.newest().collect::<Vec<_>>(), [(5, 9)]);
+    }
+
+    #[test]
+    fn overlapping_ranges_join() {
+        let mut ranges = Ranges::of(10, 20);
+        assert!(ranges.insert(30, 40) && ranges.insert(50, 60) && ranges.insert(15, 55));
+        assert!(!ranges.insert(12, 60) && !ranges.insert(3, 3));
+        assert_eq!(ranges.take_first(100), Some(Part { at: 10, length: 50 }));
     }
 }

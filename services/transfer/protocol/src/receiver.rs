@@ -1,26 +1,29 @@
-//! The receiving end: writes every chunk where it belongs, and reports the numbers of the packets
+//! The receiving end: writes every part where it belongs, and reports the numbers of the packets
 //! that have arrived.
 
 use std::time::Duration;
 
 use crate::ranges::Ranges;
-use crate::{Chunks, Message, Part, Port, Record, Timer, View};
+use crate::{Message, Part, Port, Record, Timer, View};
 
-/// Ranges in one acknowledgement. Older ones were in earlier acknowledgements.
+/// Ranges that are reported at once. Older ones were in earlier acknowledgements.
 const REPORT_LIMIT: usize = 64;
-/// Gaps that are kept track of. With more of them new chunks are ignored, so that a hostile sender
+/// Ranges in one message. It then fits the shortest datagram, whatever the way back carries.
+pub(crate) const ACK_LIMIT: usize = 16;
+/// Gaps that are kept track of. With more of them new parts are ignored, so that a hostile sender
 /// cannot fill the memory.
 const GAP_LIMIT: usize = 65_536;
 
 #[derive(Debug)]
 pub(crate) struct Receiver {
-    chunks: Chunks,
+    size: u64,
+    /// Bytes of the file.
     received: Ranges,
     /// Packets. A repeated one is ignored, as is one from before the sender's oldest.
     numbers: Ranges,
     least: u64,
     is_ack_due: bool,
-    /// Whole chunks from the beginning that the driver remembers.
+    /// Bytes from the beginning that the driver remembers.
     progress: u64,
     /// The last view of the sender.
     pub(crate) sender: View,
@@ -33,9 +36,10 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
-    pub(crate) fn new(chunks: Chunks, from: u64) -> Self {
+    pub(crate) fn new(size: u64, from: u64) -> Self {
+        let from = from.min(size);
         Self {
-            chunks,
+            size,
             received: Ranges::of(0, from),
             numbers: Ranges::default(),
             least: 0,
@@ -51,19 +55,25 @@ impl Receiver {
     pub(crate) fn receive(
         &mut self,
         (number, least): (u64, u64),
-        chunk: u64,
+        to: u64,
         part: Part,
         port: &mut Port<'_>,
     ) {
         self.least = self.least.max(least);
         self.numbers.forget_before(self.least);
-        let fits = chunk < self.chunks.count() && part.length == self.chunks.part(chunk).length;
+        let fits = to <= self.size && part.length <= self.size - to;
         let has_room = self.received.count().max(self.numbers.count()) < GAP_LIMIT;
-        if !fits || !has_room || number < self.least || !self.numbers.insert(number) {
+        if !fits || !has_room || number < self.least {
             return;
         }
-        if self.received.insert(chunk) {
-            port.out.persist(Record::Write { to: self.chunks.part(chunk).at, part });
+        if !self.numbers.insert(number, number.saturating_add(1)) {
+            return;
+        }
+        // Parts overlap when their length has changed. Bytes that may be hashed are not replaced.
+        let known = self.reached().saturating_sub(to);
+        if self.received.insert(to, to + part.length) {
+            let part = Part { at: part.at + known, length: part.length - known };
+            port.out.persist(Record::Write { to: to + known, part });
         }
         // The driver fires timers after it has passed on everything that has arrived, so one
         // acknowledgement answers a whole batch.
@@ -80,8 +90,11 @@ impl Receiver {
             self.progress = self.received.prefix();
             port.out.persist(Record::Progress(self.reached()));
         }
-        let ranges = self.numbers.newest().take(REPORT_LIMIT).collect();
-        port.send(Message::Ack { ranges });
+        let ranges = self.numbers.newest().take(REPORT_LIMIT).collect::<Vec<_>>();
+        // The oldest first, or the sender would take them for lost.
+        for ranges in ranges.chunks(ACK_LIMIT).rev() {
+            port.send(Message::Ack { ranges: ranges.to_vec() });
+        }
     }
 
     /// Whether the hashes are equal, once both are known.
@@ -91,10 +104,10 @@ impl Receiver {
 
     /// The bytes up to here have arrived.
     pub(crate) fn reached(&self) -> u64 {
-        (self.received.prefix() * self.chunks.length).min(self.chunks.size)
+        self.received.prefix()
     }
 
     pub(crate) fn view(&self) -> View {
-        View { size: self.chunks.size, done: self.reached(), ..self.sender.clone() }
+        View { size: self.size, done: self.reached(), ..self.sender.clone() }
     }
 }

@@ -1,12 +1,15 @@
 //! The sending end: every packet has a number of its own, and the numbers that the receiver reports
-//! show which chunks are lost. Loss detection is that of QUIC (RFC 9002, section 6).
+//! show which bytes are lost. Loss detection is that of QUIC (RFC 9002, section 6).
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::bbr::{Bbr, Snapshot};
+use crate::path::Path;
 use crate::ranges::Ranges;
-use crate::{Chunks, Message, Port, Timer, View};
+use crate::receiver::ACK_LIMIT;
+use crate::{Message, Part, Port, Timer, View};
 
 /// A packet is lost when one that was sent so many later has arrived (RFC 9002, 6.1.1).
 const PACKET_THRESHOLD: u64 = 3;
@@ -20,16 +23,16 @@ const FIRST_ROUND_TRIP: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 struct Sent {
-    chunk: u64,
-    length: u64,
+    part: Part,
     at: Duration,
     snapshot: Snapshot,
 }
 
 #[derive(Debug)]
 pub(crate) struct Sender {
-    chunks: Chunks,
-    /// Chunks to send, lost ones included.
+    size: u64,
+    path: Path,
+    /// Bytes to send, lost ones included.
     pending: Ranges,
     /// Packets by their number, from `least` on; `None` for those that arrived or are lost.
     sent: VecDeque<Option<Sent>>,
@@ -58,9 +61,10 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    pub(crate) fn new(now: Duration, chunks: Chunks, from: u64, limit: Option<u64>) -> Self {
+    /// A sender of the last bytes of a file.
+    pub(crate) fn new(now: Duration, bytes: Range<u64>, path: Path, limit: Option<u64>) -> Self {
         Self {
-            pending: Ranges::of(from, chunks.count()),
+            pending: Ranges::of(bytes.start, bytes.end),
             sent: VecDeque::new(),
             least: 0,
             in_flight: 0,
@@ -71,15 +75,16 @@ impl Sender {
             bbr: Bbr::new(),
             departure: now,
             limit: limit.map_or(f64::INFINITY, |limit| limit.max(1) as f64),
-            reached: chunks.part(from).at,
+            reached: bytes.start.min(bytes.end),
             lost: 0,
             shown_at: now,
             hash: None,
-            chunks,
+            size: bytes.end,
+            path,
         }
     }
 
-    /// Sends what the window and the rate allow, or the hash once every chunk has arrived.
+    /// Sends what the window and the rate allow, or the hash once every byte has arrived.
     pub(crate) fn transmit(&mut self, now: Duration, port: &mut Port<'_>) {
         let seconds = |bytes: f64| Duration::from_secs_f64(bytes / self.rate());
         let burst = seconds(self.bbr.burst());
@@ -87,11 +92,9 @@ impl Sender {
         self.departure = self.departure.max(now.saturating_sub(2 * burst));
         let window = self.bbr.window();
         let has_room = |sender: &Self| (sender.in_flight as f64) < window;
-        while self.departure <= now
-            && has_room(self)
-            && let Some(chunk) = self.pending.take_first()
-        {
-            self.send(now, chunk, port);
+        while self.departure <= now && has_room(self) && self.pending.count() > 0 {
+            let length = self.path.next_length(now, self.next_number(), &self.pending);
+            self.send(now, length, port);
         }
         if self.pending.count() > 0 && has_room(self) {
             port.out.arm(Timer::Send, (self.departure + burst).saturating_sub(now));
@@ -99,23 +102,28 @@ impl Sender {
         port.out.arm(Timer::Retry, self.retry_at().saturating_sub(now));
     }
 
-    /// Sends the hash once every chunk has arrived.
+    /// Sends the hash once every byte has arrived.
     pub(crate) fn finish(&self, port: &mut Port<'_>) {
         if self.has_arrived() {
             port.send(Message::Whole { hash: self.hash.clone() });
         }
     }
 
-    fn send(&mut self, now: Duration, chunk: u64, port: &mut Port<'_>) {
-        let part = self.chunks.part(chunk);
-        let number = self.least + self.sent.len() as u64;
+    fn next_number(&self) -> u64 {
+        self.least + self.sent.len() as u64
+    }
+
+    /// Sends the first pending bytes, at most `length` of them.
+    fn send(&mut self, now: Duration, length: u64, port: &mut Port<'_>) {
+        let Some(part) = self.pending.take_first(length) else { return };
+        let number = self.next_number();
         let snapshot = self.bbr.send(now, self.in_flight);
         self.active_at = now;
-        self.sent.push_back(Some(Sent { chunk, length: part.length, at: now, snapshot }));
+        self.sent.push_back(Some(Sent { part, at: now, snapshot }));
         self.in_flight += part.length;
         self.reached = self.reached.max(part.at + part.length);
         self.departure += Duration::from_secs_f64(part.length as f64 / self.rate());
-        port.send(Message::Data { number, least: self.least, chunk, part });
+        port.send(Message::Data { number, least: self.least, to: part.at, part });
     }
 
     /// The receiver has the packets with these numbers.
@@ -126,12 +134,13 @@ impl Sender {
         port: &mut Port<'_>,
     ) {
         let (mut bytes, mut newest) = (0, None);
-        for (start, end) in ranges {
-            let end = (*end).min(self.least + self.sent.len() as u64);
+        for (start, end) in ranges.iter().take(ACK_LIMIT) {
+            let end = (*end).min(self.next_number());
             for number in (*start).max(self.least)..end {
                 let slot = &mut self.sent[(number - self.least) as usize];
                 let Some(sent) = slot.take() else { continue };
-                bytes += sent.length;
+                bytes += sent.part.length;
+                self.path.on_ack(now, number);
                 if newest.as_ref().is_none_or(|(other, _)| *other < number) {
                     newest = Some((number, sent));
                 }
@@ -163,7 +172,7 @@ impl Sender {
         });
     }
 
-    /// Puts the chunks of lost packets back.
+    /// Puts the bytes of lost packets back.
     fn find_losses(&mut self, now: Duration) {
         let patience = self.patience();
         for (number, slot) in (self.least..self.largest).zip(&mut self.sent) {
@@ -171,8 +180,9 @@ impl Sender {
                 number + PACKET_THRESHOLD <= self.largest || sent.at + patience <= now
             };
             if let Some(sent) = slot.take_if(is_lost) {
-                self.pending.insert(sent.chunk);
-                self.in_flight -= sent.length;
+                self.pending.insert(sent.part.at, sent.part.at + sent.part.length);
+                self.in_flight -= sent.part.length;
+                self.path.on_loss(now, number);
                 self.lost += 1;
             }
         }
@@ -212,11 +222,14 @@ impl Sender {
             self.probes += 1;
             self.active_at = now;
             // Beyond the window: its acknowledgement shows which others are lost.
-            if let Some(oldest) = self.sent.iter_mut().find_map(Option::take) {
-                self.in_flight -= oldest.length;
+            if let Some(Sent { part, .. }) = self.sent.front_mut().and_then(Option::take) {
+                self.pending.insert(part.at, part.at + part.length);
+                self.in_flight -= part.length;
+                self.path.on_loss(now, self.least);
+                self.path.on_timeout(now);
                 self.lost += 1;
                 self.forget();
-                self.send(now, oldest.chunk, port);
+                self.send(now, self.path.length(), port);
             }
             self.finish(port);
         }
@@ -228,7 +241,7 @@ impl Sender {
         self.bbr.pacing_rate().min(self.limit)
     }
 
-    /// Whether the receiver has every chunk.
+    /// Whether the receiver has every byte.
     pub(crate) fn has_arrived(&self) -> bool {
         self.pending.count() == 0 && self.in_flight == 0
     }
@@ -240,14 +253,15 @@ impl Sender {
 
     pub(crate) fn view(&self) -> View {
         View {
-            size: self.chunks.size,
+            size: self.size,
             done: self.reached.saturating_sub(self.in_flight),
             rate: self.bbr.bandwidth().min(self.limit) as u64,
             window: self.bbr.window() as u64,
             in_flight: self.in_flight,
             round_trip_us: self.round_trip.map_or(0, |(smoothed, _)| smoothed.as_micros() as u64),
-            sent: self.least + self.sent.len() as u64,
+            sent: self.next_number(),
             lost: self.lost,
+            datagram: self.path.size(),
         }
     }
 }

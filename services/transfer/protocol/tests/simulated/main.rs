@@ -76,12 +76,46 @@ fn files_arrive_whole_through_storms_and_restarts() {
     let put = Plan::put(300_000);
     weather(&put);
     weather(&Plan { action: Action::Get { name: "a".into() }, ..put.clone() });
+    // Parts of different lengths overlap.
+    let mtus = vec![(seconds(0.2), 1_232), (seconds(0.5), 600), (seconds(1.5), 1_500)];
+    weather(&Plan { mtus, ..put.clone() });
     weather(&Plan { loses_writes: true, ..put });
 }
 
 #[test]
 fn files_arrive_whole_by_the_protocol_of_the_document() {
     weather(&Plan { is_document: true, ..Plan::put(20_000) });
+}
+
+#[test]
+fn datagrams_follow_the_mtu_of_the_path_in_both_directions() {
+    // From which second on the path carries how many bytes, and what the sender then uses.
+    let stages = [(0, 1_472, 1_452), (2, 1_252, 1_232), (6, 548, 512), (10, 1_392, 512)];
+    let mtus = stages.map(|(from, mtu, _)| (Duration::from_secs(from), mtu)).to_vec();
+    let put = Plan { mtus, limit: Some(100_000), ..Plan::put(4_500_000) };
+    let get = Plan { action: Action::Get { name: "a".into() }, ..put.clone() };
+    for (plan, sender) in [(put, CLIENTS[0]), (get, SERVER)] {
+        let mut simulator = simulate(1, &plan, &CLIENTS[..1]);
+        let mut done = BTreeSet::new();
+        // A wider path is found by the next search, 30 s after the last one.
+        let expected = stages.map(|(from, _, size)| (from as f64 + 1.9, size));
+        for (at, size) in expected.into_iter().chain([(40.0, 1_372)]) {
+            run(&mut simulator, at, 1, &mut done);
+            let view = &simulator.node(sender).expect("it runs").view()[0];
+            assert_eq!(view.datagram, size, "{sender} at {at} s");
+        }
+        run(&mut simulator, 50.0, 1, &mut done);
+        assert_eq!(done.len(), 1, "{sender} was slowed or began again");
+    }
+}
+
+#[test]
+fn stop_and_wait_keeps_the_limit() {
+    let plan = Plan { is_document: true, limit: Some(10_000), ..Plan::put(50_000) };
+    let mut simulator = simulate(1, &plan, &CLIENTS[..1]);
+    run(&mut simulator, 100.0, 1, &mut BTreeSet::new());
+    // The first second passes with greetings.
+    assert!((5.8..6.5).contains(&simulator.now().as_secs_f64()), "{:?}", simulator.now());
 }
 
 #[test]

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol};
 use transfer_protocol::{
-    Action, Greeting, Message, Notice, Packet, Part, Record, Request, Timer, Transfer, View,
-    Welcome, document,
+    Action, Attributes, Greeting, Message, Notice, Packet, Part, Record, Request, Timer, Transfer,
+    View, Welcome, document,
 };
 
 pub(crate) const SERVER: NodeId = NodeId(1);
 pub(crate) const LINE: NodeId = NodeId(9);
-pub(crate) const CHUNK: u64 = 1_400;
-const HEADERS: u64 = 60;
+/// The bytes that the driver adds to a part of the file, and those of UDP and IP.
+const OVERHEAD: u64 = 30;
+const HEADERS: u64 = 30;
 
 /// The conditions of a simulation.
 #[derive(Clone, Debug)]
@@ -29,12 +30,24 @@ pub(crate) struct Plan {
     pub(crate) line: Option<(f64, u64)>,
     /// Whether records of written bytes may be lost, as when the power fails.
     pub(crate) loses_writes: bool,
+    /// From each time on, the path drops datagrams of more bytes.
+    pub(crate) mtus: Vec<(Duration, u64)>,
+    /// The most bytes per second that a client asks for.
+    pub(crate) limit: Option<u64>,
 }
 
 impl Plan {
     pub(crate) fn put(size: u64) -> Self {
-        let action = Action::Put { name: "a.txt".into(), size, version: 1, resume: true };
-        Self { action, size, is_document: false, line: None, loses_writes: false }
+        let attributes = Attributes::default();
+        let action = Action::Put { name: "a.txt".into(), size, attributes, resume: true };
+        let (line, mtus, limit) = (None, Vec::new(), None);
+        Self { action, size, is_document: false, line, loses_writes: false, mtus, limit }
+    }
+
+    fn carries(&self, now: Duration, packet: &Packet) -> bool {
+        let Message::Data { part, .. } = packet.message else { return true };
+        let mtu = self.mtus.iter().rfind(|(from, _)| *from <= now);
+        mtu.is_none_or(|(_, mtu)| OVERHEAD + part.length <= *mtu)
     }
 }
 
@@ -132,13 +145,15 @@ impl Node {
     fn begin(&mut self, now: Duration, out: &mut Outbox<Self>) {
         self.next += 1;
         let mut action = self.plan.action.clone();
-        if let Action::Put { name, .. } = &mut action {
+        if let Action::Put { name, resume, .. } = &mut action {
+            *resume = !self.plan.is_document;
             // The document's server knows a client by its port, which is new each time.
             *name = format!("{}.txt", self.next);
         }
-        let greeting = Greeting { action, chunk: CHUNK, limit: None };
+        let greeting = Greeting { action, overhead: OVERHEAD, limit: self.plan.limit };
         let patience = Duration::from_secs(5);
-        let transfer = Transfer::client(SERVER, self.next, greeting, true, patience);
+        let transfer =
+            Transfer::client(SERVER, self.next, greeting, self.plan.is_document, patience);
         let writes = !matches!(self.plan.action, Action::Put { .. });
         self.open(now, self.id, writes, transfer, out);
     }
@@ -171,17 +186,18 @@ impl Node {
                 if !known.is_some_and(|it| self.ends[&it].transfer.was_opened_by(&packet)) =>
             {
                 self.files.remove(&from);
-                let transfer = Transfer::document_server(from, start, 1_000).expect("a start");
+                let transfer = Transfer::document_server(from, start, None).expect("a start");
                 self.open(now, from, true, transfer, out);
             }
             (Some(number), _) => self.drive(now, number, Input::Message(from, packet), out),
             (None, Message::Greet(greeting)) if !self.plan.is_document => {
                 self.next += 1;
                 let (session, size) = (self.next, self.plan.size);
-                let welcome = Welcome { session, size, version: 1, chunk: 0, from: 0, limit: None };
                 let progress = self.files.get(&from).map_or(0, |file| file.progress);
+                let (attributes, limit) = (Attributes::default(), greeting.limit);
+                let welcome = Welcome { session, size, attributes, from: progress, limit };
                 let writes = matches!(greeting.action, Action::Put { .. });
-                let transfer = Transfer::server(from, packet.id, &greeting, welcome, progress);
+                let transfer = Transfer::server(from, packet.id, &greeting, welcome);
                 self.open(now, from, writes, transfer, out);
             }
             (None, Message::Data { .. } | Message::Begin(_) | Message::Whole { .. }) => {
@@ -212,6 +228,7 @@ impl Node {
                     self.files.entry(client).or_default().save(record);
                     out.persist(Saved::Record(client, record));
                 }
+                Effect::Send(_, packet) if !self.plan.carries(now, &packet) => (),
                 Effect::Send(to, packet) => {
                     let is_slow = self.plan.line.is_some() && self.id != SERVER;
                     let mail = Mail { to, from: self.id, packet };
@@ -248,7 +265,7 @@ impl Node {
                 out.persist(Saved::Deleted(client));
             }
             Notice::Failed(_) | Notice::Closed => _ = self.ends.remove(&number),
-            Notice::Done => (),
+            Notice::Done | Notice::ChangePort => (),
         }
         let is_failed = matches!(notice, Notice::Failed(_));
         out.notify(notice);
@@ -278,7 +295,7 @@ impl Node {
         let (rate, limit) = self.plan.line.expect("only a line is sent the mail of others");
         let mut length = HEADERS;
         if let Message::Data { part, .. } = &mail.packet.message {
-            length += part.length;
+            length += OVERHEAD + part.length;
         }
         let free = self.queue.back().map_or(now, |(at, _)| *at);
         if (free - now).as_secs_f64() * rate < limit as f64 {

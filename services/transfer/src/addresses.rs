@@ -1,0 +1,130 @@
+//! The addresses of a server. A name may have several, and the server may listen on only one.
+
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use transfer_protocol::{Message, Packet};
+
+use crate::wire;
+
+/// The pause between two pings of an address, and the time until it counts as silent.
+const PING_INTERVAL: Duration = Duration::from_millis(200);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The addresses of one server. Clones remember together which one has answered.
+#[derive(Clone, Debug)]
+pub struct Addresses(Arc<Mutex<Vec<SocketAddr>>>);
+
+/// The result of a ping.
+#[derive(Debug)]
+pub(crate) enum Reachability {
+    /// A server of ours is there, whatever its key.
+    Answers,
+    /// A firewall drops the datagrams, or a server of the document ignores them.
+    Silent,
+    /// The operating system knows why nothing can answer.
+    Unreachable(io::Error),
+}
+
+impl Addresses {
+    /// Finds every address of `HOST:PORT`. It blocks.
+    ///
+    /// # Errors
+    ///
+    /// The name is unknown.
+    pub fn resolve(name: &str) -> anyhow::Result<Self> {
+        let found = name.to_socket_addrs();
+        Ok(found.with_context(|| format!("{name}: cannot find this HOST:PORT"))?.collect())
+    }
+
+    /// The addresses that are worth a greeting: one that answers, else the silent ones, else all,
+    /// because the server may be starting.
+    pub(crate) fn candidates(&self) -> Vec<SocketAddr> {
+        let all = self.0.lock().expect("no holder panics").clone();
+        if all.len() == 1 {
+            return all;
+        }
+        let results = ping(&all, 1);
+        let with = |test: fn(&Reachability) -> bool| {
+            let found = all.iter().zip(&results).filter(|(_, result)| test(result));
+            Some(found.map(|(address, _)| *address).collect::<Vec<_>>()).filter(|it| !it.is_empty())
+        };
+        with(|result| matches!(result, Reachability::Answers))
+            .or_else(|| with(|result| matches!(result, Reachability::Silent)))
+            .unwrap_or(all)
+    }
+
+    /// Uses only this address from now on.
+    pub(crate) fn choose(&self, address: SocketAddr) {
+        *self.0.lock().expect("no holder panics") = vec![address];
+    }
+
+    /// Pings all addresses, to explain a silence.
+    pub(crate) fn diagnose(&self) -> Vec<(SocketAddr, Reachability)> {
+        let all = self.0.lock().expect("no holder panics").clone();
+        let results = ping(&all, 0);
+        all.into_iter().zip(results).collect()
+    }
+}
+
+impl FromIterator<SocketAddr> for Addresses {
+    fn from_iter<I: IntoIterator<Item = SocketAddr>>(addresses: I) -> Self {
+        let mut addresses = addresses.into_iter().collect::<Vec<_>>();
+        addresses.dedup();
+        Self(Arc::new(Mutex::new(addresses)))
+    }
+}
+
+impl From<SocketAddr> for Addresses {
+    fn from(address: SocketAddr) -> Self {
+        Self::from_iter([address])
+    }
+}
+
+/// A socket that can send to this address.
+pub(crate) fn bind_for(address: SocketAddr) -> io::Result<UdpSocket> {
+    UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })
+}
+
+/// Pings until one address answers, or at most `silent_limit` are still silent.
+fn ping(addresses: &[SocketAddr], silent_limit: usize) -> Vec<Reachability> {
+    let timeout = PING_INTERVAL / addresses.len().max(1) as u32;
+    // Only a connected socket learns of ICMP errors.
+    let connect = |address: &SocketAddr| {
+        let socket = bind_for(*address)?;
+        socket.connect(address)?;
+        socket.set_read_timeout(Some(timeout)).map(|()| socket)
+    };
+    let open = |address| match connect(address) {
+        Ok(socket) => (Some(socket), Reachability::Silent),
+        Err(error) => (None, Reachability::Unreachable(error)),
+    };
+    let mut pings = addresses.iter().map(open).collect::<Vec<_>>();
+    let deadline = Instant::now() + PING_TIMEOUT;
+    'rounds: while Instant::now() < deadline {
+        for at in 0..pings.len() {
+            if pings.iter().filter(|(socket, _)| socket.is_some()).count() <= silent_limit {
+                break 'rounds;
+            }
+            let Some(socket) = &pings[at].0 else { continue };
+            // A server answers that it does not know this transfer.
+            let ping = wire::encode(&Packet { id: chassis::seed(), message: Message::Begin(0) });
+            match socket.send(&ping).and_then(|_| socket.recv(&mut [0; 2_048])) {
+                Ok(_) => {
+                    pings[at].1 = Reachability::Answers;
+                    break 'rounds;
+                }
+                Err(error) if is_timeout(&error) => (),
+                Err(error) => pings[at] = (None, Reachability::Unreachable(error)),
+            }
+        }
+    }
+    pings.into_iter().map(|(_, result)| result).collect()
+}
+
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
+}

@@ -1,0 +1,344 @@
+//! A file that is arriving. It has a hidden name until it is whole and on disk.
+//!
+//! The hidden file is created with the first byte, so a greeting alone leaves nothing. Its progress
+//! and the time of its source follow its last byte, for `--resume`. Its transfer holds a lock on
+//! it, so that no other transfer writes to it or deletes it.
+
+use std::cmp::Reverse;
+use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use chassis::platform::{
+    FileExt as _, OpenOptionsExt as _, change_stamp, disk_usage, file_mode, is_own, open_folder,
+    refuse_links, replace_file,
+};
+use transfer_protocol::Attributes;
+
+use crate::files::{Folder, PARTIAL, make_directory, open_regular, set_attributes};
+
+/// Ends the hidden name of a file that cannot be resumed.
+const TEMPORARY: &str = ".tmp";
+/// Hexadecimal digits in a hidden name.
+const DIGITS: usize = 32;
+/// The bytes after the end of the file: the progress, and the modification time of the source.
+const TRAILER: u64 = 16;
+/// An interrupted transfer can be resumed for so long.
+const RESUME_AGE: Duration = Duration::from_secs(24 * 60 * 60);
+const DIFFERENT: &str = "a different file of this name is already here; --force replaces it";
+
+/// What happens to a file that already has the name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Overwrite {
+    /// A server replaces a regular file.
+    Regular,
+    /// A client keeps it, and succeeds only if it has the same bytes.
+    Never,
+    /// A client with `--force` replaces a file or a link. A private file stays private.
+    Forced,
+}
+
+/// The file that a transfer creates.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(crate) folder: Folder,
+    pub(crate) name: String,
+    pub(crate) size: u64,
+    /// `None` in the document's protocol, which has no attributes and cannot resume.
+    pub(crate) attributes: Option<Attributes>,
+    pub(crate) overwrite: Overwrite,
+}
+
+#[derive(Debug)]
+pub(crate) struct Partial {
+    pub(crate) target: Target,
+    hidden: Option<HiddenFile>,
+}
+
+/// It is deleted when it is dropped, unless it is kept.
+#[derive(Debug)]
+struct HiddenFile {
+    file: File,
+    path: PathBuf,
+    is_resumable: bool,
+    is_kept: bool,
+}
+
+impl Drop for HiddenFile {
+    fn drop(&mut self) {
+        if !self.is_kept {
+            // If this fails, `trim` tries again.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+impl Target {
+    /// Returns the path, and what is there now if the transfer may go on in spite of it.
+    fn check(&self) -> io::Result<(PathBuf, Option<Metadata>)> {
+        let (path, found) = self.folder.find(&self.name)?;
+        let Some(old) = &found else { return Ok((path, None)) };
+        let is_directory = self.attributes.is_some_and(|attributes| attributes.is_directory);
+        Err(io::Error::other(match self.overwrite {
+            _ if self.name.is_empty() => "a file needs a name",
+            _ if is_directory && old.is_dir() => return Ok((path, found)),
+            _ if is_directory => "a file or a link has this name; a directory cannot replace it",
+            _ if old.is_dir() => "a directory has this name; a file cannot replace it",
+            Overwrite::Never if !old.is_file() || old.len() != self.size => DIFFERENT,
+            Overwrite::Forced if old.is_symlink() => return Ok((path, None)),
+            _ if !old.is_file() => "a link or a device has this name; choose another one",
+            Overwrite::Regular | Overwrite::Never | Overwrite::Forced => return Ok((path, found)),
+        }))
+    }
+
+    /// The mode of the new file, which replaces `old`. `None` leaves it to the umask.
+    fn mode(&self, old: Option<&Metadata>) -> Option<u32> {
+        let old = old.map(file_mode);
+        let mut mode = self.attributes.map(|attributes| attributes.mode).or(old)?;
+        for class in [0o070, 0o007] {
+            if self.overwrite == Overwrite::Forced && old.is_some_and(|old| old & class == 0) {
+                mode &= !class;
+            }
+        }
+        Some(mode)
+    }
+
+    fn resumable_path(&self) -> PathBuf {
+        let digits = blake3::hash(self.name.as_bytes()).to_hex();
+        self.folder.0.join(format!("{PARTIAL}{}", &digits[..DIGITS]))
+    }
+
+    /// Creates the hidden file. It is private, unless the result will be what the umask allows.
+    fn create(&self) -> io::Result<HiddenFile> {
+        if self.attributes.is_some() {
+            let path = self.resumable_path();
+            let created = options().create_new(true).mode(0o600).open(&path);
+            if let Some(file) = created.map_or_else(|_| claim(&path), |file| lock(file, &path)) {
+                set_attributes(&file, 0o600, None)?;
+                file.set_len(0)?;
+                return Ok(HiddenFile { file, path, is_resumable: true, is_kept: false });
+            }
+        }
+        // Another transfer of this name is running, or this is the document's protocol.
+        let path = self.folder.0.join(format!("{PARTIAL}{}{TEMPORARY}", chassis::secret()));
+        let mode = self.mode(self.check()?.1.as_ref()).map_or(0o666, |_| 0o600);
+        let file = lock(options().create_new(true).mode(mode).open(&path)?, &path);
+        let file = file.ok_or_else(|| io::Error::other("its temporary file was deleted"))?;
+        Ok(HiddenFile { file, path, is_resumable: false, is_kept: false })
+    }
+}
+
+impl Partial {
+    /// Fails if the name is invalid, or belongs to something that must not be replaced.
+    pub(crate) fn new(target: Target) -> io::Result<Self> {
+        target.check()?;
+        Ok(Self { target, hidden: None })
+    }
+
+    /// Continues an earlier transfer of the same file. Returns the bytes that it has left.
+    pub(crate) fn resume(&mut self) -> u64 {
+        let (path, size) = (self.target.resumable_path(), self.target.size);
+        let Some(file) = claim(&path) else { return 0 };
+        let mut trailer = [[0; 8]; 2];
+        let is_same = file.read_exact_at(trailer.as_flattened_mut(), size).is_ok()
+            && file.metadata().is_ok_and(|metadata| metadata.len() == size + TRAILER)
+            && self.target.attributes.is_some_and(|it| it.modified_ns.to_le_bytes() == trailer[1]);
+        if !is_same {
+            return 0;
+        }
+        self.hidden = Some(HiddenFile { file, path, is_resumable: true, is_kept: true });
+        u64::from_le_bytes(trailer[0]).min(size)
+    }
+
+    pub(crate) fn file(&mut self) -> io::Result<&File> {
+        let hidden = self.hidden.take().map_or_else(|| self.target.create(), Ok)?;
+        Ok(&self.hidden.insert(hidden).file)
+    }
+
+    /// Whether its bytes stay on the disk when it is dropped.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.hidden.as_ref().is_some_and(|hidden| hidden.is_kept)
+    }
+
+    /// Remembers that every byte before `progress` is written.
+    pub(crate) fn save_progress(&mut self, progress: u64) -> io::Result<()> {
+        let (Some(hidden), Some(attributes)) = (&mut self.hidden, self.target.attributes) else {
+            return Ok(());
+        };
+        hidden.is_kept = hidden.is_resumable;
+        let trailer = [progress.to_le_bytes(), attributes.modified_ns.to_le_bytes()];
+        hidden.file.write_all_at(trailer.as_flattened(), self.target.size)
+    }
+
+    /// Makes the file durable, and gives it its attributes and its name.
+    pub(crate) fn store(mut self) -> io::Result<()> {
+        self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
+        let Self { target, hidden } = self;
+        let (path, old) = target.check()?;
+        let parent = path.parent().unwrap_or(&path);
+        fs::create_dir_all(parent)?;
+        if let Some(attributes) = target.attributes.filter(|attributes| attributes.is_directory) {
+            make_directory(&path, attributes)?;
+            return open_folder(parent)?.sync_all();
+        }
+        let mut hidden = hidden.map_or_else(|| target.create(), Ok)?;
+        hidden.file.set_len(target.size)?;
+        if target.overwrite == Overwrite::Never && old.is_some() {
+            let is_same =
+                hash(&hidden.file, target.size)? == hash(&open_regular(&path)?, target.size)?;
+            return if is_same { Ok(()) } else { Err(io::Error::other(DIFFERENT)) };
+        }
+        if let Some(mode) = target.mode(old.as_ref()) {
+            set_attributes(&hidden.file, mode, target.attributes.map(|it| it.modified_ns))?;
+        }
+        hidden.file.sync_all()?;
+        // A file may have appeared during the sync.
+        if target.overwrite == Overwrite::Never && path.symlink_metadata().is_ok() {
+            return Err(io::Error::other(DIFFERENT));
+        }
+        replace_file(&hidden.path, &path)?;
+        // The hidden name may already belong to the next transfer.
+        hidden.is_kept = true;
+        open_folder(parent)?.sync_all()
+    }
+
+    pub(crate) fn delete(mut self) {
+        self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
+    }
+}
+
+/// The hash of the first bytes of a file.
+pub(crate) fn hash(file: &File, size: u64) -> io::Result<blake3::Hash> {
+    const BLOCK: u64 = 128 << 10;
+    let (mut hasher, mut block) = (blake3::Hasher::new(), Vec::new());
+    for at in (0..size).step_by(BLOCK as usize) {
+        block.resize(BLOCK.min(size - at) as usize, 0);
+        file.read_exact_at(&mut block, at)?;
+        hasher.update(&block);
+    }
+    Ok(hasher.finalize())
+}
+
+fn options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    refuse_links(options.read(true).write(true));
+    options
+}
+
+/// Opens and locks a hidden file of this user, unless a transfer uses it.
+fn claim(path: &Path) -> Option<File> {
+    let file = options().open(path).ok()?;
+    file.metadata().ok().filter(|metadata| metadata.is_file() && is_own(metadata))?;
+    lock(file, path)
+}
+
+fn lock(file: File, path: &Path) -> Option<File> {
+    // Other errors come from file systems without locks.
+    if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
+        return None;
+    }
+    // Its last holder may have given it its real name after we opened it.
+    let (opened, named) = (file.metadata().ok()?, path.symlink_metadata().ok()?);
+    (change_stamp(&opened) == change_stamp(&named)).then_some(file)
+}
+
+/// How much of interrupted transfers is kept for `--resume`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ResumeLimit {
+    pub(crate) files: usize,
+    pub(crate) bytes: u64,
+}
+
+/// Deletes the hidden files that no transfer uses, except the newest that can be resumed within the
+/// limit. Returns the bytes of those.
+pub(crate) fn trim(folder: &Folder, limit: ResumeLimit) -> io::Result<u64> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(&folder.0)?.flatten() {
+        let name = entry.file_name();
+        let Some(rest) = name.to_str().and_then(|name| name.strip_prefix(PARTIAL)) else {
+            continue;
+        };
+        let digits = rest.strip_suffix(TEMPORARY).unwrap_or(rest);
+        if digits.len() == DIGITS
+            && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+            && let Ok(metadata) = entry.metadata()
+        {
+            found.push((metadata.modified()?, entry.path(), disk_usage(&metadata), digits == rest));
+        }
+    }
+    found.sort_by_key(|(modified, ..)| Reverse(*modified));
+    let (mut files, mut bytes) = (0, 0);
+    for (modified, path, usage, is_resumable) in found {
+        let Some(_lock) = claim(&path) else { continue };
+        let is_recent = modified.elapsed().unwrap_or_default() < RESUME_AGE;
+        if is_resumable && is_recent && files < limit.files && bytes + usage <= limit.bytes {
+            (files, bytes) = (files + 1, bytes + usage);
+        } else {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partial(directory: &Path, name: &str, modified_ns: i64) -> Partial {
+        let attributes = Some(Attributes { is_directory: false, mode: 0o4750, modified_ns });
+        let (folder, name) = (Folder(directory.to_owned()), name.to_owned());
+        let overwrite = Overwrite::Regular;
+        Partial::new(Target { folder, name, size: 10, attributes, overwrite }).expect("valid")
+    }
+
+    /// A transfer that has written all bytes, and remembers seven.
+    fn written(directory: &Path, name: &str, content: &[u8; 10]) -> Partial {
+        let mut partial = partial(directory, name, 1);
+        partial.file().expect("created").write_all_at(content, 0).expect("written");
+        partial.save_progress(7).expect("written");
+        partial
+    }
+
+    fn count(directory: &Path) -> usize {
+        fs::read_dir(directory).expect("readable").count()
+    }
+
+    #[test]
+    fn only_an_abandoned_file_of_the_same_version_is_resumed() {
+        use std::os::unix::fs::MetadataExt as _;
+        let directory = tempfile::tempdir().expect("a directory");
+        let directory = directory.path();
+        let mut first = written(directory, "a", b"0123456789");
+        assert_eq!(file_mode(&first.file().expect("open").metadata().expect("open")), 0o600);
+        assert_eq!(partial(directory, "a", 1).resume(), 0, "it is in use");
+        drop(written(directory, "a", b"the second"));
+        drop(first);
+        assert_eq!((count(directory), partial(directory, "a", 2).resume()), (1, 0));
+        let mut resumed = partial(directory, "a", 1);
+        assert_eq!(resumed.resume(), 7);
+        resumed.store().expect("stored");
+        assert_eq!(fs::read(directory.join("a")).expect("stored"), b"0123456789");
+        let mode = directory.join("a").metadata().expect("stored").mode();
+        assert_eq!((count(directory), mode & 0o7777), (1, 0o750), "never setuid");
+    }
+
+    #[test]
+    fn trim_keeps_the_limits_and_deletes_only_abandoned_hidden_files() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (directory, folder) = (directory.path(), Folder(directory.path().to_owned()));
+        let _running = written(directory, "running", b"0123456789");
+        for name in [".transfer-notes", ".ensemble-partial-notes", "a"] {
+            fs::write(directory.join(name), "a user's").expect("written");
+        }
+        for name in ["b", "c", "d"] {
+            written(directory, name, b"0123456789");
+        }
+        let bytes = trim(&folder, ResumeLimit { files: 2, bytes: u64::MAX }).expect("trimmed");
+        assert_eq!(count(directory), 4 + 2);
+        trim(&folder, ResumeLimit { files: 2, bytes: bytes - 1 }).expect("trimmed");
+        assert_eq!(count(directory), 4 + 1);
+        trim(&folder, ResumeLimit { files: 0, bytes: 0 }).expect("trimmed");
+        assert_eq!(count(directory), 4);
+    }
+}

@@ -1,0 +1,76 @@
+//! A file that is sent. It must stay the same meanwhile, or a mixture of two versions would arrive.
+//!
+//! A new size or modification time fails the transfer. A write can leave both as they were, for
+//! example through a memory map, so the file is also read twice and its hashes are compared.
+
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::time::Instant;
+
+use chassis::platform::{FileExt as _, change_stamp, free_space};
+
+/// A second reading would delay a transfer of more bytes per second, so it needs a reason there.
+const FAST: f64 = 50e6;
+
+#[derive(Debug)]
+pub(crate) struct Source {
+    pub(crate) file: File,
+    /// The state of the file when the transfer began.
+    pub(crate) metadata: Metadata,
+    opened_at: Instant,
+}
+
+impl Source {
+    pub(crate) fn new(file: File) -> io::Result<Self> {
+        Ok(Self { metadata: file.metadata()?, file, opened_at: Instant::now() })
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        self.metadata.len()
+    }
+
+    /// Fails if the size or the modification time has changed.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        let now = self.file.metadata()?;
+        let is_same =
+            now.len() == self.size() && now.modified().ok() == self.metadata.modified().ok();
+        if is_same { Ok(()) } else { Err(changed()) }
+    }
+
+    /// Whether to read the file again after its last byte. A new stamp alone is no failure, because
+    /// a file that was only renamed or replaced has one too.
+    pub(crate) fn needs_second_reading(&self) -> io::Result<bool> {
+        let is_fast = self.size() as f64 > FAST * self.opened_at.elapsed().as_secs_f64();
+        Ok(!is_fast || change_stamp(&self.file.metadata()?) != change_stamp(&self.metadata))
+    }
+}
+
+pub(crate) fn changed() -> io::Error {
+    io::Error::other("the file has changed while it was sent; try again when nothing writes to it")
+}
+
+/// Whether a file has as many bytes as its size says. Pipes, devices and files that the kernel
+/// generates do not.
+pub(crate) fn has_true_size(file: &File) -> io::Result<bool> {
+    let metadata = file.metadata()?;
+    let size = metadata.len();
+    let has_byte = |at| file.read_exact_at(&mut [0], at).is_ok();
+    let ends_there = || (size == 0 || has_byte(size - 1)) && !has_byte(size);
+    // A file that has just grown is a changing file, which `check` finds.
+    Ok(metadata.is_file() && (ends_there() || file.metadata()?.len() != size))
+}
+
+/// Copies a stream to a private temporary file, because a transfer begins with the size.
+pub(crate) fn spool(stream: impl Read) -> io::Result<File> {
+    let directory = std::env::temp_dir();
+    let mut file = tempfile::NamedTempFile::new_in(&directory)?.into_file();
+    // An endless stream must not fill the disk.
+    let limit = free_space(&directory)? / 10 * 9;
+    if io::copy(&mut stream.take(limit), &mut file)? == limit {
+        return Err(io::Error::other(format!(
+            "a stream is copied to {} first, which has room for {limit} bytes; set TMPDIR",
+            directory.display()
+        )));
+    }
+    Ok(file)
+}
