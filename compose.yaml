@@ -200,8 +200,10 @@ x-tasks-role: &tasks-role
 
 x-tasks-environment: &tasks-environment
   <<: *telemetry
-  # Everybody who has this token can run commands. `ensemble up` needs none on loopback.
-  TASKS_TOKEN: ${TASKS_TOKEN:-ensemble-tasks}
+  # Everybody who has the token can run commands. If none is set, a master in a container generates
+  # one in this file. `ensemble up` generates none, because it listens on loopback only.
+  TASKS_TOKEN: ${TASKS_TOKEN:-}
+  TASKS_TOKEN_FILE: ${TASKS_TOKEN_FILE:-/secrets/token}
 
 # A worker has half of its grace to finish its tasks, and then returns them to the queue.
 x-tasks-worker: &tasks-worker
@@ -211,6 +213,7 @@ x-tasks-worker: &tasks-worker
   # The root is read-only: commands can write here.
   working_dir: /tmp
   tmpfs: ["/tmp:uid=65532"]
+  volumes: ["secrets:/secrets:ro"]
   pids_limit: 1000
   # Orphans of commands need a parent that buries them.
   init: true
@@ -218,6 +221,8 @@ x-tasks-worker: &tasks-worker
 x-tasks-worker-environment: &tasks-worker-environment
   <<: *tasks-environment
   TASKS_MASTERS: ${TASKS_MASTERS:-tasks-master:${TASKS_MASTER_PORT:-50061}}
+  # Empty: every program and the shell.
+  TASKS_PROGRAMS: ${TASKS_PROGRAMS:-}
   CHASSIS_GRACE_MS: "30000"
 
 # ── tokenring: five nodes that share one lock ───────────────────────────────────────────────────
@@ -250,6 +255,7 @@ services:
     ports:
       - "127.0.0.1:${CONSOLE_PORT:-8080}:${CONSOLE_PORT:-8080}"
       - "127.0.0.1:${CONSOLE_TRACES_PORT:-4317}:${CONSOLE_TRACES_PORT:-4317}"
+    volumes: ["secrets:/secrets:ro"]
     environment:
       # No endpoint for traces, because that is the console itself.
       OTEL_EXPORTER_OTLP_ENDPOINT: ${OTEL_EXPORTER_OTLP_ENDPOINT:-}
@@ -260,7 +266,8 @@ services:
       # If this is empty, a console in a container generates a token and logs it.
       CONSOLE_TOKEN: ${CONSOLE_TOKEN:-}
       # For the commands of the page.
-      TASKS_TOKEN: ${TASKS_TOKEN:-ensemble-tasks}
+      TASKS_TOKEN: ${TASKS_TOKEN:-}
+      TASKS_TOKEN_FILE: ${TASKS_TOKEN_FILE:-/secrets/token}
       # Another collector that receives all spans.
       CONSOLE_FORWARD: ${CONSOLE_FORWARD:-${OTEL_EXPORTER_OTLP_ENDPOINT:-}}
       # Stopped nodes are retried in the background and hidden until they answer.
@@ -576,7 +583,7 @@ services:
     ports:
       - "127.0.0.1:${TASKS_MASTER_PORT:-50061}:${TASKS_MASTER_PORT:-50061}"
       - "127.0.0.1:${TASKS_REST_PORT:-9092}:${TASKS_REST_PORT:-9092}"
-    volumes: ["tasks:/data"]
+    volumes: ["tasks:/data", "secrets:/secrets"]
     environment:
       <<: *tasks-environment
       TASKS_ID: master
@@ -584,7 +591,6 @@ services:
       TASKS_REST_ADDRESS: tasks-master:${TASKS_REST_PORT:-9092}
       TASKS_DATABASE: ${TASKS_DATABASE:-/data/tasks.db}
       TASKS_LEASE_MS: ${TASKS_LEASE_MS:-10000}
-      TASKS_OPEN_ON_LOOPBACK: "on"
 
   # `docker compose --env-file docker/postgres.env up --build` runs two masters over PostgreSQL.
   tasks-master-2:
@@ -592,6 +598,7 @@ services:
     profiles: [tasks-postgres]
     image: ensemble/task-master
     ports: ["127.0.0.1:${TASKS_MASTER_2_PORT:-50065}:${TASKS_MASTER_2_PORT:-50065}"]
+    volumes: ["secrets:/secrets"]
     environment:
       <<: *tasks-environment
       TASKS_ID: master-2
@@ -604,7 +611,7 @@ services:
     profiles: [tasks-postgres]
     image: postgres:18
     volumes: ["postgres:/var/lib/postgresql"]
-    environment: { POSTGRES_PASSWORD: "${POSTGRES_PASSWORD:-postgres}" }
+    environment: { POSTGRES_PASSWORD: "${POSTGRES_PASSWORD:-}" }
 
   tasks-worker-1:
     <<: *tasks-worker
@@ -903,6 +910,7 @@ volumes:
   raft-5:
   pipeline-registry:
   tasks:
+  secrets:
   tokenring-1:
   tokenring-2:
   tokenring-3:

@@ -29,8 +29,9 @@ FROM scratch AS tools
 COPY --from=busybox /tools /
 
 FROM ${RUN_BASE}
-# An empty folder. A new volume at this path gets its owner.
+# Empty folders. A new volume at such a path gets its owner.
 COPY --from=compile --chown=65532:65532 /data /data
+COPY --from=compile --chown=65532:65532 /data /secrets
 # Declared late, so that all roles share the layers above.
 ARG ROLE=named-by-build-arg-ROLE
 COPY --from=compile /roles/${ROLE} /role

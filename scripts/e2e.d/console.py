@@ -33,7 +33,7 @@ def shown() -> None:
 
 @check("console: the container has no rights that it does not need")
 def confinement() -> None:
-    confined.confined(page.SERVICE, [])
+    confined.confined(page.SERVICE, [("volume", "/secrets")])
 
 
 def forward(opened: page.Page) -> str:

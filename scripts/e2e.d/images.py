@@ -91,5 +91,6 @@ def empty() -> None:
             expected.add("bin/busybox")
             folders.pop("bin")
         expect(held == expected, f"{image} contains {sorted(held)}")
-        # A new volume gets the owner of this folder.
-        expect(folders == {"data": 65532}, f"{image} contains the folders {folders}")
+        # A new volume gets the owner of these folders.
+        owned = {"data": 65532, "secrets": 65532}
+        expect(folders == owned, f"{image} contains the folders {folders}")

@@ -3,7 +3,7 @@
 //! Each list is a static of its own, so that the linker leaves the services out of the console and
 //! the commands out of the roles' binaries.
 
-use chassis::Role;
+use chassis::{Environment, Role};
 use command::{Commands, Panel};
 use prove::Workload;
 
@@ -23,6 +23,12 @@ macro_rules! systems {
 /// The files that `compose.yaml` mounts, by their path from the root, with their content.
 pub static FILES: &[(&str, &str)] =
     &[("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS)];
+
+/// Returns what `ensemble up` says when it has started a role with these settings.
+pub type Notices = fn(&str, &Environment) -> Vec<&'static str>;
+
+/// The systems that have such notices.
+pub static NOTICES: &[Notices] = &[tasks::notices];
 
 systems! {
     overlay,

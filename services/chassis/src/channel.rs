@@ -29,6 +29,8 @@ use crate::telemetry::span;
 
 /// HTTP/2 flow control window of a stream, in bytes.
 const WINDOW: u32 = 1 << 20;
+/// A connection with open calls is checked after this time without data.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of one connection attempt of a lazy channel.
 const LAZY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an address of a name may be silent before the next one is tried too.
@@ -88,7 +90,22 @@ impl Connector {
     ///
     /// `address` is malformed, or the deadline passes first.
     pub async fn connect(&self, address: &str, deadline: Duration) -> anyhow::Result<Channel> {
-        let endpoint = endpoint(address)?.connect_timeout(deadline);
+        self.connect_with_ping_interval(address, deadline, PING_INTERVAL).await
+    }
+
+    /// Like [`Self::connect`], for a server that closes connections with frequent pings.
+    ///
+    /// # Errors
+    ///
+    /// `address` is malformed, or the deadline passes first.
+    pub async fn connect_with_ping_interval(
+        &self,
+        address: &str,
+        deadline: Duration,
+        interval: Duration,
+    ) -> anyhow::Result<Channel> {
+        let endpoint =
+            endpoint(address)?.connect_timeout(deadline).http2_keep_alive_interval(interval);
         match tokio::time::timeout(deadline, self.open(endpoint)).await {
             Ok(Ok(channel)) => Ok(Channel(channel)),
             Ok(Err(error)) => anyhow::bail!("{address}: {}", root_cause(&error)),
@@ -131,7 +148,7 @@ fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
         .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(2 * WINDOW)
-        .http2_keep_alive_interval(Duration::from_secs(10))
+        .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(Duration::from_secs(5)))
 }
 

@@ -17,7 +17,7 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-use crate::telemetry::Span;
+use crate::telemetry::{Span, names};
 
 /// Lines buffered for a slow watcher before it misses some.
 const LINES_LIMIT: usize = 512;
@@ -81,7 +81,8 @@ impl<S: Subscriber> Layer<S> for Logs {
         let metadata = event.metadata();
         let level = level(*metadata.level());
         let crate_name = metadata.target().split("::").next().unwrap_or_default();
-        if self.is_watched(level) && !TRANSPORT_CRATES.contains(&crate_name) {
+        let is_public = metadata.target() != names::PRIVATE_TARGET;
+        if is_public && self.is_watched(level) && !TRANSPORT_CRATES.contains(&crate_name) {
             let line = line(level, metadata.target(), Fields::of(event));
             // The last watcher may have disconnected.
             let _ = self.0.lines.send(Arc::new(line));

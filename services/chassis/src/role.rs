@@ -66,6 +66,8 @@ pub struct Chassis {
     pub role: &'static str,
     /// The address to listen on.
     pub address: SocketAddr,
+    /// The port of `address`, if it is open already.
+    pub(crate) listener: Option<tokio::net::TcpListener>,
     /// The settings that all roles share.
     pub common: Common,
     /// The variables with the role's own settings.
@@ -230,6 +232,7 @@ async fn live(
     let chassis = Chassis {
         role: role.name,
         address,
+        listener: None,
         connector,
         events: Events::default(),
         traffic: Traffic::default(),

@@ -170,6 +170,22 @@ impl Chassis {
         })
     }
 
+    /// Listens on the address of the role now, or on a free port if another process has it. For a
+    /// role whose address no other process needs to know. Returns whether the address has changed.
+    ///
+    /// # Errors
+    ///
+    /// No port of the host can be used.
+    pub async fn listen_on_any_port(&mut self) -> anyhow::Result<bool> {
+        let listener = match TcpListener::bind(self.address).await {
+            Ok(listener) => listener,
+            Err(_) => listen((self.address.ip(), 0).into(), &self.shutdown).await?,
+        };
+        let wanted = std::mem::replace(&mut self.address, listener.local_addr()?);
+        self.listener = Some(listener);
+        Ok(self.address != wanted)
+    }
+
     /// Opens a UDP port that speaks a protocol of its own. `protection` is how to encrypt it.
     ///
     /// # Errors
@@ -214,8 +230,15 @@ impl Chassis {
         self.serve_refreshed(services, None, driver).await
     }
 
+    async fn take_listener(&mut self) -> anyhow::Result<TcpListener> {
+        match self.listener.take() {
+            Some(listener) => Ok(listener),
+            None => listen(self.common.bound(self.address), &self.shutdown).await,
+        }
+    }
+
     async fn serve_refreshed(
-        self,
+        mut self,
         services: Services,
         refresh: Option<ViewRequest>,
         driver: impl Future<Output = anyhow::Result<Infallible>>,
@@ -234,14 +257,14 @@ impl Chassis {
         }
         let pages = services.pages.clone();
         let router = router(services, &self.telemetry, refresh.clone());
-        let listener = listen(self.common.bound(self.address), &self.shutdown).await?;
+        let listener = self.take_listener().await?;
         let (tls, shutdown) = (self.connector.tls().cloned(), self.shutdown.clone());
         let page = health::Page { ready: ready.clone().into(), shutdown: shutdown.clone() };
         let port = Port { tls: tls.clone(), router, pages, health: page, calls, shutdown };
         let second = match second {
-            Some((address, router, pages)) => {
+            Some((address, router)) => {
                 let listener = listen(address, &self.shutdown).await?;
-                Some((listener, Port { router, pages, ..port.clone() }))
+                Some((listener, Port { router, pages: None, ..port.clone() }))
             }
             None => None,
         };

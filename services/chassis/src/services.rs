@@ -25,8 +25,8 @@ pub struct Services {
     pub(crate) ready: Vec<(&'static str, watch::Receiver<bool>)>,
     /// Web pages on the same port.
     pub(crate) pages: Option<Router>,
-    /// A second address and its routes, and those that clients without a certificate can use.
-    pub(crate) second_listener: Option<(SocketAddr, Router, Option<Router>)>,
+    /// A second address and its routes. With TLS, all of them need a certificate.
+    pub(crate) second_listener: Option<(SocketAddr, Router)>,
 }
 
 impl Services {
@@ -75,15 +75,23 @@ impl Services {
         S::Response: IntoResponse,
         S::Future: Send + 'static,
     {
-        self.second_listener = Some((address, grpc_methods(Routes::new(service)), None));
+        self.second_listener = Some((address, grpc_methods(Routes::new(service))));
         self
     }
 
-    /// Serves web pages or a REST interface on a second address. With TLS, its clients need no
-    /// certificate.
+    /// Serves a REST interface on a second address. The port also serves this service, so that
+    /// its address is the only one that a client needs to know.
     #[must_use]
-    pub fn with_second_pages(mut self, address: SocketAddr, pages: Router) -> Self {
-        self.second_listener = Some((address, pages.clone(), Some(pages)));
+    pub fn with_rest<S>(mut self, address: SocketAddr, rest: Router, service: S) -> Self
+    where
+        S: Service<Request<Body>, Error = Infallible> + NamedService,
+        S: Clone + Send + Sync + 'static,
+        S::Response: IntoResponse,
+        S::Future: Send + 'static,
+    {
+        let methods = axum::routing::any_service(grpc_methods(Routes::new(service)));
+        let routes = rest.route(&format!("/{}/{{method}}", S::NAME), methods);
+        self.second_listener = Some((address, routes));
         self
     }
 }

@@ -40,6 +40,9 @@ use crate::settings::{Common, Environment, LogFormat};
 
 /// Names of attributes and metrics. They are an interface, because dashboards use them.
 pub mod names {
+    /// Log target: lines with a user's data. They go to standard output only, because observers
+    /// need no token.
+    pub const PRIVATE_TARGET: &str = "output";
     /// Attribute: `grpc`.
     pub const RPC_SYSTEM: &str = "rpc.system.name";
     /// Attribute: `package.Service/Method`.

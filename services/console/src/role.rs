@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chassis::channel::{is_address, needs_tls};
-use chassis::{Chassis, Role, Services, Settings as _};
+use chassis::{Chassis, Environment, Role, Services, Settings as _};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -34,8 +34,8 @@ chassis::settings! {
         /// Another collector that receives a copy of all spans over OTLP/gRPC: `http://host:port`,
         /// or `https://host:port` for mutual TLS.
         forward: Option<String> = "",
-        /// The token to log in with. If unset, no token is needed on loopback; on other addresses
-        /// each start generates one and logs it.
+        /// The token to log in with. If unset, each start generates one and logs it, except on
+        /// loopback without TLS and without the token or key of a system.
         token: Option<String> = "",
         /// Memory for the history, in mebibytes. It has at most the last ten minutes.
         history_mib: usize = "8",
@@ -68,8 +68,6 @@ struct Config {
     forward: Option<String>,
     targets: Vec<Target>,
     token: Option<String>,
-    /// Follows the URL of the page in the log. It contains the token only if that was generated.
-    login_hint: String,
     history_bytes: usize,
 }
 
@@ -88,14 +86,7 @@ impl Config {
         let forward = settings.forward;
         let names = settings.nodes.split(',').map(str::trim).filter(|name| !name.is_empty());
         let targets = names.map(parse_target).collect::<anyhow::Result<_>>()?;
-        let (token, login_hint) = match settings.token {
-            Some(token) => (Some(token), "; log in with CONSOLE_TOKEN".to_owned()),
-            None if address.ip().is_loopback() => (None, String::new()),
-            None => {
-                let token = chassis::secret();
-                (Some(token.clone()), format!("#token={token}"))
-            }
-        };
+        let token = settings.token;
         if let Some(token) = &token {
             ensure!(
                 MIN_TOKEN_LENGTH <= token.len(),
@@ -106,7 +97,7 @@ impl Config {
         let mebibytes = settings.history_mib;
         ensure!((1..=1024).contains(&mebibytes), "CONSOLE_HISTORY_MIB={mebibytes}: use 1 to 1,024");
         let history_bytes = mebibytes << 20;
-        Ok(Self { address, traces, forward, targets, token, login_hint, history_bytes })
+        Ok(Self { address, traces, forward, targets, token, history_bytes })
     }
 }
 
@@ -131,12 +122,46 @@ fn parse_target(text: &str) -> anyhow::Result<Target> {
     Ok(Target { service: service.into(), address: address.into() })
 }
 
+/// Whether the console has a secret that its visitors would use: a certificate, or the token or key
+/// of a system, such as `TASKS_TOKEN`.
+fn has_secret(settings: &Environment) -> bool {
+    let systems = catalog::PANELS.iter().map(|panel| panel.system.to_uppercase());
+    let mut names = systems
+        .flat_map(|system| ["TOKEN", "TOKEN_FILE", "KEY"].map(|kind| format!("{system}_{kind}")));
+    settings.get("CHASSIS_TLS_DIR").is_some() || names.any(|name| settings.get(&name).is_some())
+}
+
+/// Returns the token to log in with, and what follows the URL of the page in the log.
+fn login(given: Option<String>, address: SocketAddr, has_secret: bool) -> (Option<String>, String) {
+    match given {
+        Some(token) => (Some(token), "; log in with CONSOLE_TOKEN".to_owned()),
+        None if address.ip().is_loopback() && !has_secret => (None, String::new()),
+        None => {
+            let token = chassis::secret();
+            (Some(token.clone()), format!("#token={token}"))
+        }
+    }
+}
+
+/// What `ensemble up` says when it has started a role with these settings.
+pub fn notices(role: &str, settings: &Environment) -> Vec<&'static str> {
+    let is_generated =
+        role == CONSOLE.name && has_secret(settings) && settings.get("CONSOLE_TOKEN").is_none();
+    let notice = "The console demands a login: `ensemble logs console` shows a link with its token";
+    is_generated.then_some(notice).into_iter().collect()
+}
+
 async fn start(chassis: Chassis) -> anyhow::Result<()> {
     let config = Config::new(chassis.environment.read()?)?;
     let reports = fleet::watch(&chassis.connector, &config.targets);
     let secure = chassis.connector.is_secure();
-    tracing::info!("the page is at {}{}", page_url(config.address, secure), config.login_hint);
-    let session = Session::new(config.token, secure);
+    // Not `config.address`, because CHASSIS_LISTEN replaces it.
+    let (token, hint) = login(config.token, chassis.address, has_secret(&chassis.environment));
+    if token.is_some() {
+        chassis::platform::guardian::hide_from_children();
+    }
+    tracing::info!("the page is at {}{hint}", page_url(chassis.address, secure));
+    let session = Session::new(token, secure);
     let connect = |url: String| chassis.connector.connect_lazily(&url, DEADLINE);
     let forward = config.forward.map(connect).transpose().context("CONSOLE_FORWARD")?;
     let forwarder = forward.map(Forwarder::start);
@@ -186,21 +211,23 @@ mod tests {
     }
 
     #[test]
-    fn token_is_required_outside_loopback() {
-        let token = |address, token: Option<&str>| {
-            let token = token.map(str::to_owned);
-            Config::new(ConsoleSettings { token, ..settings(address) }).map(|config| config.token)
+    fn token_is_required_outside_loopback_and_with_a_secret() {
+        let token = |address: &str, variable: &str| {
+            let settings = [(variable.to_owned(), "x".to_owned())].into_iter().collect();
+            login(None, address.parse().expect("an address"), has_secret(&settings)).0
         };
-        assert_eq!(token("127.0.0.1:8080", None).expect("well formed"), None);
-        let drawn = ["0.0.0.0:8080", "10.0.0.1:8080"].map(|address| token(address, None));
-        let [Ok(Some(one)), Ok(Some(other))] = drawn else {
+        assert_eq!(token("127.0.0.1:8080", "GITHUB_TOKEN"), None);
+        for variable in ["TASKS_TOKEN", "TASKS_TOKEN_FILE", "TRANSFER_KEY", "CHASSIS_TLS_DIR"] {
+            assert!(token("127.0.0.1:8080", variable).is_some(), "{variable}");
+        }
+        let drawn = ["0.0.0.0:8080", "10.0.0.1:8080"].map(|address| token(address, "HOME"));
+        let [Some(one), Some(other)] = drawn else {
             panic!("the console accepts requests without a token: {drawn:?}");
         };
         assert!(one.len() == 32 && one != other, "{one} {other}");
-        let error = token("0.0.0.0:8080", Some("short")).expect_err("a short token");
+        let short = ConsoleSettings { token: Some("short".into()), ..settings("0.0.0.0:8080") };
+        let error = Config::new(short).expect_err("a short token");
         assert!(error.to_string().contains("at least 16"), "{error}");
-        let given = token("0.0.0.0:8080", Some("0123456789abcdef")).expect("well formed");
-        assert_eq!(given, Some("0123456789abcdef".to_owned()));
     }
 
     #[test]

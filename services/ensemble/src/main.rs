@@ -21,6 +21,7 @@ mod registry;
 mod render;
 mod roles;
 mod runner;
+mod security;
 mod settings;
 mod state;
 mod substitute;

@@ -57,7 +57,9 @@ impl UserSettings {
             }
             let is_interpolated = self.interpolated.contains(name);
             let has_it = |unit: &&mut Unit| {
-                settings(unit.role).any(|setting| setting == *name) && !unit.blank.contains(name)
+                let is_setting = settings(unit.role).any(|setting| setting == *name);
+                (is_setting && !unit.blank.contains(name))
+                    || (is_interpolated && unit.environment.get(name) == Some(value))
             };
             let receivers: Vec<_> = units.iter_mut().filter(has_it).collect();
             if receivers.is_empty() && !is_interpolated {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use chassis::platform::replace_file;
+use chassis::platform::{make_private, replace_file};
 use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,9 @@ pub(crate) struct ServiceState {
     pub(crate) started_unix_ms: Option<u64>,
     pub(crate) restarts: u32,
     pub(crate) state: Phase,
+    /// What `ensemble up` says about it.
+    #[serde(default)]
+    pub(crate) notices: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,10 +136,13 @@ impl Folder {
         &self.0
     }
 
-    /// Creates the folder with a `.gitignore`.
+    /// Creates the folder with a `.gitignore`. Only this user can read the logs and the volumes.
     pub(crate) fn make(&self) -> Result<()> {
         let make = || {
-            fs::create_dir_all(self.logs())?;
+            for private in [self.logs(), self.0.join("volumes")] {
+                fs::create_dir_all(&private)?;
+                make_private(&private)?;
+            }
             fs::write(self.0.join(".gitignore"), "*\n")
         };
         make().with_context(|| format!("cannot make the folder {}", self.0.display()))
@@ -272,6 +278,7 @@ mod tests {
             started_unix_ms: Some(1),
             restarts: 2,
             state: Phase::Healthy,
+            notices: Vec::new(),
         };
         let state = State {
             pid: 3,

@@ -25,6 +25,7 @@ use crate::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
 use crate::paint::{Palette, service_colour};
 use crate::preflight::addresses;
 use crate::runner::{Change, Report, ServiceRunner, Stop};
+use crate::security;
 use crate::state::{Folder, Phase, ServiceState, State};
 use crate::topology::{Plan, Unit};
 use crate::welcome::welcome;
@@ -215,6 +216,10 @@ impl Services {
                 after,
             };
             self.runners.spawn(runner.run());
+        }
+        if self.environments.values().any(security::has_secrets) {
+            // A service may run commands, which could read the secrets in this process.
+            platform::guardian::hide_from_children();
         }
         let new = profiles.into_iter().filter(|name| !self.state.profiles.contains(name));
         let new: Vec<_> = new.collect();
@@ -450,6 +455,7 @@ fn waiting(unit: &Unit) -> ServiceState {
         started_unix_ms: None,
         restarts: 0,
         state: Phase::Waiting,
+        notices: security::notices(unit),
     }
 }
 

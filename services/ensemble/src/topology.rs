@@ -349,7 +349,8 @@ impl Topology {
     ) -> Result<Unit> {
         let role = roles::find(role)?;
         let mounts = self.mounts(service);
-        let environment = self.environment(name, service, &mounts, selection, caller);
+        let mut environment = self.environment(name, service, &mounts, selection, caller);
+        crate::security::remove_generated_tokens(&mut environment, &mounts);
         let variables = environment.clone().into_iter().collect();
         let address = role.check(&variables)?;
         let after =

@@ -1,36 +1,103 @@
 //! Who may use a master: it runs commands for everyone who reaches it.
+//!
+//! A token that is set always counts. Without one, a master listens on loopback only.
 
+use std::fs;
+use std::io::{ErrorKind, Write as _};
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use chassis::Environment;
+use tempfile::NamedTempFile;
+
+/// The port that the course's worker connects to.
+const LEGACY_PORT: &str = ":50051";
+
+/// Where a process finds the token.
+#[derive(Clone, Debug)]
+pub(crate) enum TokenSource {
+    None,
+    Text(String),
+    File(PathBuf),
+}
+
+impl TokenSource {
+    /// From the values of `TASKS_TOKEN` and `TASKS_TOKEN_FILE`.
+    pub(crate) fn new(token: Option<String>, file: Option<String>) -> Self {
+        match (token, file) {
+            (Some(token), _) => Self::Text(token),
+            (None, Some(file)) => Self::File(file.into()),
+            (None, None) => Self::None,
+        }
+    }
+
+    /// From a function that returns the value of a variable.
+    pub(crate) fn from_settings(setting: impl Fn(&str) -> Option<String>) -> Self {
+        Self::new(setting("TASKS_TOKEN"), setting("TASKS_TOKEN_FILE"))
+    }
+
+    /// Returns the token. A missing or empty file is an error, never "no token".
+    pub(crate) fn read(&self) -> anyhow::Result<Option<String>> {
+        let file = match self {
+            Self::None => return Ok(None),
+            Self::Text(token) => return Ok(Some(token.clone())),
+            Self::File(file) => file,
+        };
+        let setting = format!("TASKS_TOKEN_FILE={}", file.display());
+        let text = fs::read_to_string(file)
+            .with_context(|| format!("{setting}, which a master creates when it starts"))?;
+        ensure!(!text.trim().is_empty(), "{setting} is empty; write a token into it, or delete it");
+        Ok(Some(text.trim().to_owned()))
+    }
+
+    /// Like [`Self::read`], but creates a missing file with a random token.
+    pub(crate) fn read_or_generate(&self) -> anyhow::Result<Option<String>> {
+        if let Self::File(file) = self
+            && !file.exists()
+        {
+            let creating = || format!("cannot create TASKS_TOKEN_FILE={}", file.display());
+            generate(file).with_context(creating)?;
+        }
+        self.read()
+    }
+}
+
+/// Writes a token that only this user can read. If two masters do so at once, the first one wins.
+fn generate(file: &Path) -> std::io::Result<()> {
+    let mut new = NamedTempFile::new_in(file.parent().unwrap_or(file))?;
+    writeln!(new, "{}", chassis::secret())?;
+    new.as_file().sync_all()?;
+    match new.persist_noclobber(file) {
+        Err(failed) if failed.error.kind() != ErrorKind::AlreadyExists => Err(failed.error),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
 
 /// The token that clients and workers must show.
 #[derive(Debug)]
 pub(crate) struct Access(Option<String>);
 
 impl Access {
-    /// Without a token, or if `open_on_loopback` is set, a master on loopback accepts everybody
-    /// there.
-    pub(crate) fn new(
-        token: Option<String>,
-        open_on_loopback: bool,
-        addresses: &[SocketAddr],
-    ) -> anyhow::Result<Self> {
-        let Some(address) = addresses.iter().find(|address| !address.ip().is_loopback()) else {
-            return Ok(Self(token.filter(|_| !open_on_loopback)));
-        };
-        let token = token.with_context(|| {
-            format!("{address} is reachable by others, who could run commands: set TASKS_TOKEN")
-        })?;
-        ensure!(token.len() >= 8, "TASKS_TOKEN has {} characters: at least 8", token.len());
-        Ok(Self(Some(token)))
+    /// Fails if other machines reach one of the addresses, and the token is missing or short.
+    pub(crate) fn new(token: Option<String>, addresses: &[SocketAddr]) -> anyhow::Result<Self> {
+        if let Some(address) = addresses.iter().find(|address| !address.ip().is_loopback()) {
+            let Some(token) = &token else {
+                bail!("{address} is reachable by others, who could run commands: set TASKS_TOKEN");
+            };
+            ensure!(token.len() >= 8, "TASKS_TOKEN has {} characters: at least 8", token.len());
+        }
+        Ok(Self(token))
     }
 
     /// Checks a header `Authorization: Bearer TOKEN`.
     pub(crate) fn check(&self, header: Option<&str>) -> Result<(), &'static str> {
         let Some(token) = &self.0 else { return Ok(()) };
         let given = header.and_then(|header| header.strip_prefix("Bearer "));
-        let given = given.ok_or("this master wants the header `Authorization: Bearer TOKEN`")?;
+        let given = given.ok_or(
+            "this master wants the header `Authorization: Bearer TOKEN`; `ensemble` takes the \
+             token from TASKS_TOKEN, and containers keep it in /secrets/token",
+        )?;
         // In constant time, so that the answer does not tell how much of a guess is right.
         let differs = given.len() != token.len()
             || given.bytes().zip(token.bytes()).fold(0, |all, (a, b)| all | (a ^ b)) != 0;
@@ -43,28 +110,60 @@ impl Access {
     }
 }
 
+/// The warning for a master that demands neither a token nor a certificate.
+pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
+    let has_token = settings.get("TASKS_TOKEN").or(settings.get("TASKS_TOKEN_FILE")).is_some();
+    let has_tls = settings.get("CHASSIS_TLS_DIR").is_some()
+        && settings.get("CHASSIS_TLS_OPTIONAL") != Some("on");
+    (!has_token && !has_tls).then_some(
+        "Every local user of this machine can run commands as you; set TASKS_TOKEN to prevent it",
+    )
+}
+
+/// What `ensemble up` says when it has started a role with these settings.
+pub fn notices(role: &str, settings: &Environment) -> Vec<&'static str> {
+    if role != "task-master" {
+        return Vec::new();
+    }
+    let has_moved = settings.get("TASKS_ADDRESS").is_some_and(|it| !it.ends_with(LEGACY_PORT));
+    let hint = has_moved.then_some(
+        "The course's Go worker connects to port 50051, which `ensemble role task-master` serves \
+         after `ensemble down`",
+    );
+    warning(settings).into_iter().chain(hint).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn others_than_loopback_need_a_token() {
-        let access = |token: Option<&str>, open, address: &str| {
-            Access::new(token.map(str::to_owned), open, &[address.parse().unwrap()])
+    fn token_counts_everywhere_and_is_required_beyond_loopback() {
+        let access = |token: Option<&str>, address: &str| {
+            Access::new(token.map(str::to_owned), &[address.parse().unwrap()])
         };
-        assert!(access(None, true, "10.0.0.1:1").is_err());
-        assert!(access(Some("short"), true, "10.0.0.1:1").is_err());
-        assert!(access(None, false, "127.0.0.1:1").unwrap().check(None).is_ok());
-        assert!(access(Some("12345678"), true, "[::1]:1").unwrap().check(None).is_ok());
-        for access in [
-            access(Some("12345678"), true, "10.0.0.1:1"),
-            access(Some("12345678"), false, "[::1]:1"),
-        ] {
-            let access = access.unwrap();
+        assert!(access(None, "10.0.0.1:1").is_err());
+        assert!(access(Some("short"), "10.0.0.1:1").is_err());
+        assert!(access(None, "127.0.0.1:1").unwrap().check(None).is_ok());
+        for address in ["10.0.0.1:1", "[::1]:1"] {
+            let access = access(Some("12345678"), address).unwrap();
             assert!(access.check(Some("Bearer 12345678")).is_ok());
             for wrong in [None, Some("12345678"), Some("Bearer 12345679"), Some("Bearer 1")] {
                 assert!(access.check(wrong).is_err(), "{wrong:?}");
             }
         }
+    }
+
+    #[test]
+    fn token_file_is_generated_once_and_never_means_no_token() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("token");
+        let source = TokenSource::File(file.clone());
+        source.read().unwrap_err();
+        let token = source.read_or_generate().unwrap().unwrap();
+        generate(&file).unwrap();
+        assert_eq!((token.len(), source.read().unwrap()), (32, Some(token)));
+        fs::write(&file, "\n").unwrap();
+        source.read_or_generate().unwrap_err();
     }
 }

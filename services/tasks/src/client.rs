@@ -1,6 +1,7 @@
 //! The typed client. Submissions carry a key, so all requests are safe to repeat, and the client
 //! goes on to the next master when one fails.
 
+pub(crate) mod legacy;
 pub(crate) mod link;
 pub(crate) mod wire;
 
@@ -91,7 +92,7 @@ impl Client {
             let client = TaskServiceClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
             send(client, request.expect("the token was checked"))
         });
-        call.await
+        call.await.map_err(legacy::explain)
     }
 
     /// Submits a task, and returns its id.

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use self::options::{FilterOptions, SpecOptions};
 use crate::PANEL;
+use crate::access::TokenSource;
 use crate::client::Client;
 use crate::schedule::Overlap;
 use crate::task::State;
@@ -120,19 +121,23 @@ enum Schedule {
 impl Run for Tasks {
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = session.client("task-master", |addresses| {
-            let token = session.setting("TASKS_TOKEN");
+            let token = TokenSource::from_settings(|name| session.setting(name)).read()?;
             let connector = session.connector().clone();
             Client::new(connector, addresses, session.deadline(), token.as_deref())
         })?;
         match self {
             Self::Run(spec) => run::run(&client, spec.read(session).await?, session).await?,
             Self::Submit(spec) => {
-                let id = client.submit(spec.read(session).await?).await?;
-                let text = format!("task {id} is queued");
-                session.value(format!("{id}\n"), text, json!({ "id": id })).await;
+                match run::submit(&client, spec.read(session).await?, session).await? {
+                    Some(id) => {
+                        let text = format!("task {id} is queued");
+                        session.value(format!("{id}\n"), text, json!({ "id": id })).await;
+                    }
+                    None => session.answer("sent", json!({ "status": "ok" })).await,
+                }
             }
             Self::List { filter, before, limit } => {
-                let tasks = client.list(filter.read(), before, limit).await?;
+                let tasks = client.list(filter.read()?, before, limit).await?;
                 session.answer(tables::tasks(&tasks), &tasks).await;
             }
             Self::Show { id } => {
@@ -147,11 +152,11 @@ impl Run for Tasks {
                 run::print(&client, id, attempt, follow, session).await?;
             }
             Self::Cancel(filter) => {
-                let count = client.cancel(filter.read()).await?;
+                let count = client.cancel(filter.read()?).await?;
                 session.answer(format!("{count} cancelled"), json!({ "count": count })).await;
             }
             Self::Retry(filter) => {
-                let count = client.retry(filter.read()).await?;
+                let count = client.retry(filter.read()?).await?;
                 session.answer(format!("{count} queued again"), json!({ "count": count })).await;
             }
             Self::Schedule(schedule) => schedules::run(schedule, &client, session).await?,

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use chassis::platform::OpenOptionsExt as _;
 use sqlx::any::{AnyConnectOptions, AnyPoolOptions, install_default_drivers};
 use sqlx::{AnyConnection, AnyPool, AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 
@@ -187,13 +188,21 @@ impl Database {
     }
 }
 
-/// Locks the file beside the database, and creates its folder.
+/// Locks the file beside the database, and creates its folder and the database.
 async fn lock_file(path: &Path) -> anyhow::Result<File> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
     }
+    // Commands and output may contain secrets. SQLite gives its other files the same mode.
+    let open = |path: &Path| {
+        let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path);
+        file.with_context(|| format!("creating {}", path.display()))
+    };
+    if !path.exists() {
+        open(path)?;
+    }
     let path = path.with_added_extension("lock");
-    let lock = File::create(&path).with_context(|| format!("creating {}", path.display()))?;
+    let lock = open(&path)?;
     let started = Instant::now();
     loop {
         match lock.try_lock() {

@@ -34,6 +34,7 @@ mod workload;
 
 use command::Panel;
 
+pub use self::access::notices;
 pub use self::commands::COMMANDS;
 pub use self::role::{MASTER, ROLES, WORKER};
 pub use self::workload::WORKLOAD;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use sqlx::{AnyConnection, Connection as _};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
@@ -132,6 +132,8 @@ struct Shared {
     reader: Reader,
     followers: Followers,
     view: Mutex<View>,
+    /// Whether the last transaction has succeeded.
+    ready: watch::Sender<bool>,
     is_shared: bool,
     lease: Duration,
 }
@@ -158,6 +160,7 @@ impl Master {
             reader: Reader(database.reader.clone()),
             followers: Followers::default(),
             view: Mutex::default(),
+            ready: watch::Sender::new(true),
             is_shared: database.is_shared,
             lease,
         });
@@ -174,6 +177,11 @@ impl Master {
 
     pub(crate) fn lease(&self) -> Duration {
         self.0.lease
+    }
+
+    /// Whether the database works.
+    pub(crate) fn readiness(&self) -> watch::Receiver<bool> {
+        self.0.ready.subscribe()
     }
 
     pub(crate) fn view(&self) -> View {
@@ -404,6 +412,7 @@ impl Writer {
                 Some(problem) => warn!(%problem, "a transaction failed"),
                 None => info!("the database works again"),
             }
+            self.shared.ready.send_replace(problem.is_none());
             view.problem = problem;
         }
     }

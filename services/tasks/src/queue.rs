@@ -25,7 +25,7 @@ pub(crate) use self::attempts::{Heartbeat, Standing};
 use self::filter::Selection;
 pub(crate) use self::reading::{Counts, Reader};
 pub(crate) use self::submission::NewTask;
-use crate::task::{Filter, Run, Spec, now_ms};
+use crate::task::{Filter, NOT_FOR_LEGACY, Run, Spec, now_ms};
 
 /// The most tasks that one transaction cancels, retries or deletes.
 const BULK_LIMIT: usize = 500;
@@ -191,6 +191,30 @@ impl<'c> Transaction<'c> {
         limit: usize,
         ahead: bool,
     ) -> Result<Vec<(Run, Spec)>> {
+        let condition = if ahead { " AND attempt = 0" } else { "" };
+        self.lease_matching(target, condition, session, worker, limit).await
+    }
+
+    /// Gives a legacy worker tasks for any worker that consist of only a command line.
+    pub(crate) async fn lease_to_legacy(
+        &mut self,
+        session: &str,
+        worker: &str,
+        limit: usize,
+    ) -> Result<Vec<(Run, Spec)>> {
+        // Quotes within a text are escaped in JSON, so that only names match.
+        let absent = NOT_FOR_LEGACY.map(|field| format!(r#" AND spec NOT LIKE '%,"{field}":%'"#));
+        self.lease_matching("", &absent.concat(), session, worker, limit).await
+    }
+
+    async fn lease_matching(
+        &mut self,
+        target: &str,
+        condition: &str,
+        session: &str,
+        worker: &str,
+        limit: usize,
+    ) -> Result<Vec<(Run, Spec)>> {
         if self.is_shared {
             // Another master may be about to end the lease.
             let lock = sql!("SELECT 1 FROM workers WHERE session = $1 FOR UPDATE", session);
@@ -200,13 +224,12 @@ impl<'c> Transaction<'c> {
         }
         let text = format!(
             "WITH chosen AS MATERIALIZED (
-                SELECT id FROM tasks WHERE state = 1 AND target = CAST($1 AS TEXT){}
+                SELECT id FROM tasks WHERE state = 1 AND target = CAST($1 AS TEXT){condition}
                 ORDER BY priority DESC, id LIMIT +$2{}
             )
             UPDATE tasks SET state = 2, attempt = attempt + 1, session = $3, worker = $4,
                 started_at = $5, exit_code = -1, reason = '', dropped_bytes = 0
             WHERE id IN (SELECT id FROM chosen) RETURNING id, attempt, spec",
-            if ahead { " AND attempt = 0" } else { "" },
             self.skip_locked()
         );
         let leased = sql!(AssertSqlSafe(text), target, limit as i64, session, worker, self.now);

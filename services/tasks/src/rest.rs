@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post, put};
@@ -69,6 +69,10 @@ pub(crate) fn routes(master: Master, access: Arc<Access>, shutdown: Shutdown) ->
         .route("/schedules", get(handlers::schedules))
         .route("/schedules/{name}", put(handlers::put_schedule).delete(handlers::remove_schedule))
         .route("/openapi.json", get(async || describe()))
+        .route_layer(middleware::from_fn(reject_query))
+        .route_layer(middleware::from_fn_with_state(api.clone(), guard))
+        // Probes have no token.
+        .route("/health", get(health))
         .fallback(async || {
             Problem::new(StatusCode::NOT_FOUND, "see /openapi.json for what there is")
         })
@@ -77,8 +81,28 @@ pub(crate) fn routes(master: Master, access: Arc<Access>, shutdown: Shutdown) ->
         })
         .layer(middleware::map_response(problem::from_rejection))
         .layer(DefaultBodyLimit::max(2 * SPEC_LIMIT))
-        .layer(middleware::from_fn_with_state(api.clone(), guard))
         .with_state(api)
+}
+
+async fn health(State(api): State<Api>) -> Response {
+    let reason = match (api.shutdown.is_requested(), *api.master.readiness().borrow()) {
+        (true, _) => "this master is ending",
+        (false, false) => "the database does not work; see the log of this master",
+        (false, true) => return "ok\n".into_response(),
+    };
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, reason).into_response()
+}
+
+/// Rejects a query where the handler would ignore it, such as `POST /tasks?priority=5`.
+async fn reject_query(request: Request, next: Next) -> Response {
+    let path = request.uri().path();
+    let reads_query = [Method::GET, Method::HEAD].contains(request.method())
+        && (path == "/tasks" || path.ends_with("/output"));
+    if let Some(query) = request.uri().query().filter(|query| !query.is_empty() && !reads_query) {
+        let reason = format!("?{query}: this request has no query parameters; see /openapi.json");
+        return Problem::new(StatusCode::BAD_REQUEST, reason).into_response();
+    }
+    next.run(request).await
 }
 
 fn describe() -> Response {
@@ -101,7 +125,12 @@ async fn guard(State(api): State<Api>, request: Request, next: Next) -> Response
     let headers = request.headers();
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let site = text(header::HeaderName::from_static("sec-fetch-site"));
-    if site.is_some_and(|site| !["same-origin", "none"].contains(&site)) {
+    let is_foreign = match site {
+        Some(site) => !["same-origin", "none"].contains(&site),
+        // Older browsers send only this header, and this port has no page of its own.
+        None => headers.contains_key(header::ORIGIN),
+    };
+    if is_foreign {
         return Problem::new(StatusCode::FORBIDDEN, "another site has sent this").into_response();
     }
     // The name of an attacker's site may lead to loopback.

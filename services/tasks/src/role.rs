@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chassis::platform::guardian;
-use chassis::{Chassis, Environment, Role, Services, Settings as _, Switch};
+use chassis::{Chassis, Environment, Role, Services, Settings as _};
 
-use crate::access::Access;
+use crate::access::{self, Access, TokenSource};
 use crate::database::Database;
 use crate::master::Master;
 use crate::rest;
 use crate::service::Service;
-use crate::task::{Labels, check_name};
+use crate::task::{Labels, WORKER_LABEL, check_name};
 use crate::worker::{Config, Limits, Worker};
 
 const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
+const WORKER_ADDRESS: &str = "127.0.0.1:50052";
 
 chassis::settings! {
     /// The settings of a master.
@@ -32,8 +33,9 @@ chassis::settings! {
         /// What clients and workers must show, as `Authorization: Bearer TOKEN`. Needed where
         /// others than this machine reach the master, because it runs commands for them.
         token: Option<String> = "",
-        /// `on` asks for no token if the master listens on loopback alone.
-        open_on_loopback: Switch = "off",
+        /// A file with the token, used if TASKS_TOKEN is unset. If the file is missing, the master
+        /// creates it with a random token.
+        token_file: Option<String> = "",
         /// How long a worker goes on without a master, in milliseconds. Its tasks run elsewhere
         /// after one and a half times this.
         lease_ms: u64 = "10000",
@@ -45,14 +47,17 @@ chassis::settings! {
 chassis::settings! {
     /// The settings of a worker.
     struct WorkerSettings from "TASKS_" {
-        /// Where it serves health, metrics and its state, as `host:port`.
-        address: String = "127.0.0.1:50052",
-        /// Its name: no two workers should have the same.
-        id: String = "worker",
+        /// Where it serves health, metrics and its state, as `host:port`. If unset,
+        /// 127.0.0.1:50052, or a free port if that one is in use.
+        address: Option<String> = "",
+        /// Its name: no two workers should have the same. If unset, each start chooses a new one.
+        id: Option<String> = "",
         /// Where masters are, as `host:port,…`. It uses one at a time.
         masters: String = "127.0.0.1:50051",
         /// The token of the masters.
         token: Option<String> = "",
+        /// A file with that token, used if TASKS_TOKEN is unset. The worker waits until it exists.
+        token_file: Option<String> = "",
         /// How many tasks it runs at once.
         slots: u32 = "4",
         /// Its labels, as `name=value,…`: a task can ask for them.
@@ -99,7 +104,7 @@ pub static WORKER: Role = Role {
     arguments: &[],
     address: |environment| {
         let settings: WorkerSettings = environment.read()?;
-        chassis::resolve(&settings.address, "the worker")
+        chassis::resolve(settings.address.as_deref().unwrap_or(WORKER_ADDRESS), "the worker")
     },
     other_addresses: |_| Ok(Vec::new()),
     start: |chassis| Box::pin(serve_worker(chassis)),
@@ -111,8 +116,15 @@ pub static ROLES: &[&Role] = &[&MASTER, &WORKER];
 async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let settings: MasterSettings = chassis.environment.read()?;
     let rest_address = chassis::resolve(&settings.rest_address, "the REST interface")?;
-    let is_open = settings.open_on_loopback == Switch::On;
-    let access = Access::new(settings.token, is_open, &[chassis.address, rest_address])?;
+    let token = TokenSource::new(settings.token, settings.token_file).read_or_generate()?;
+    let access = Access::new(token, &[chassis.address, rest_address])?;
+    if access.has_token() {
+        // A worker on this machine may run commands as the same user.
+        guardian::hide_from_children();
+    }
+    if let Some(warning) = access::warning(&chassis.environment) {
+        tracing::warn!("{warning}");
+    }
     ensure!(settings.lease_ms >= 500, "TASKS_LEASE_MS={}: at least 500", settings.lease_ms);
     let database = Database::open(&settings.database).await;
     let database = database.with_context(|| match settings.database.contains("://") {
@@ -126,9 +138,8 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let mut writing = tokio::spawn(writer.run());
     let access = Arc::new(access);
     let service = Service { master: master.clone(), shutdown: chassis.shutdown.clone() };
-    let pages = rest::routes(master.clone(), access.clone(), chassis.shutdown.clone());
-    let services = service.add_to(Services::default(), access);
-    let services = services.with_second_pages(rest_address, pages);
+    let rest = rest::routes(master.clone(), access.clone(), chassis.shutdown.clone());
+    let services = service.services(access, rest_address, rest);
     let served = tokio::select! {
         served = chassis.serve_view(&settings.id, services, move || master.view()) => served,
         // Only a panic ends it.
@@ -138,34 +149,43 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     served
 }
 
-async fn serve_worker(chassis: Chassis) -> anyhow::Result<()> {
+async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: WorkerSettings = chassis.environment.read()?;
+    ensure!(
+        settings.programs.as_deref().is_none_or(|list| items(list).next().is_some()),
+        "TASKS_PROGRAMS names no program; name one, or unset it to allow all"
+    );
     ensure!(settings.slots > 0, "TASKS_SLOTS=0: at least 1");
     ensure!(
         guardian::HAS_LIMITS || settings.memory_mib.or(settings.processes).is_none(),
         "TASKS_MEMORY_MIB, TASKS_PROCESSES: a worker cannot enforce them on this operating system; \
          unset them, or run the worker in Docker"
     );
-    check_name("TASKS_ID", &settings.id).map_err(anyhow::Error::msg)?;
+    let name = settings.id.clone().unwrap_or_else(|| format!("worker-{}", &chassis::secret()[..6]));
+    check_name("TASKS_ID", &name).map_err(anyhow::Error::msg)?;
     let labels = items(settings.labels.as_deref().unwrap_or_default()).map(|pair| {
         let (name, value) = pair
             .split_once('=')
             .with_context(|| format!("TASKS_LABELS: `{pair}` is not NAME=VALUE"))?;
+        ensure!(name.trim() != WORKER_LABEL, "TASKS_LABELS: `{pair}`: set TASKS_ID instead");
         anyhow::Ok((name.trim().to_owned(), value.trim().to_owned()))
     });
     let grace = Duration::from_millis(chassis.common.grace_ms);
+    let is_default = settings.address.is_none() && chassis.common.listen.is_none();
+    let has_moved = is_default && chassis.listen_on_any_port().await?;
     // No other process of this machine has the same address. Windows forbids `:` in a name.
     let session_file = format!("ensemble-task-worker-{}", chassis.address).replace(':', "-");
     let config = Config {
-        name: settings.id.clone(),
+        name: name.clone(),
         labels: labels.collect::<Result<_, _>>()?,
         slots: settings.slots,
         masters: items(&settings.masters).collect(),
-        token: settings.token.clone(),
+        token: TokenSource::new(settings.token.clone(), settings.token_file.clone()),
         limits: limits(&settings, &chassis.environment),
         // The rest is for stopping those that have not ended, and for reporting it.
         drain: grace / 2,
-        session_file: std::env::temp_dir().join(session_file),
+        // The next start would not find the file of a random port.
+        session_file: (!has_moved).then(|| std::env::temp_dir().join(session_file)),
     };
     ensure!(!config.masters.is_empty(), "TASKS_MASTERS: name at least one");
     guardian::adopt_orphans();
@@ -173,7 +193,7 @@ async fn serve_worker(chassis: Chassis) -> anyhow::Result<()> {
     let (worker, view) = Worker::new(config, &chassis);
     let work = worker.run(chassis.connector.clone(), chassis.shutdown.clone());
     let view = move || view.lock().expect("no holder panics").clone();
-    chassis.serve_view_beside(&settings.id, Services::default(), view, work).await
+    chassis.serve_view_beside(&name, Services::default(), view, work).await
 }
 
 fn limits(settings: &WorkerSettings, environment: &Environment) -> Limits {

@@ -3,6 +3,7 @@
 mod old;
 mod workers;
 
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +56,13 @@ impl From<Error> for Status {
 }
 
 impl Service {
-    /// Adds the services. Every call must show the token, if there is one.
-    pub(crate) fn add_to(&self, services: Services, access: Arc<Access>) -> Services {
+    /// The services of both ports. Every call must show the token, if there is one.
+    pub(crate) fn services(
+        &self,
+        access: Arc<Access>,
+        rest_address: SocketAddr,
+        rest: axum::Router,
+    ) -> Services {
         let check = move |request: Request<()>| {
             let header = request.metadata().get("authorization");
             let header = header.and_then(|header| header.to_str().ok());
@@ -67,10 +73,19 @@ impl Service {
         let workers = WorkerServiceServer::new(self.clone());
         let workers = workers.max_decoding_message_size(MESSAGE_LIMIT);
         let old = NodeServiceServer::new(self.clone());
-        services
-            .with(InterceptedService::new(tasks, check.clone()))
-            .with(InterceptedService::new(workers, check.clone()))
-            .with(InterceptedService::new(old, check))
+        let tasks = InterceptedService::new(tasks, check.clone());
+        let workers = InterceptedService::new(workers, check.clone());
+        // The course's worker exits without a message when it is rejected.
+        let check_old = move |request: Request<()>| {
+            check(request).inspect_err(|_: &Status| {
+                tracing::warn!("a legacy worker without the token is rejected");
+            })
+        };
+        Services::default()
+            .with_ready(tasks.clone(), self.master.readiness())
+            .with(workers)
+            .with(InterceptedService::new(old, check_old))
+            .with_rest(rest_address, rest, tasks)
     }
 }
 
@@ -113,6 +128,9 @@ impl Master {
     ) -> Result<ReceiverStream<Result<Event, Error>>, Error> {
         let subscription = self.subscribe(id);
         let task = self.reader().task(id).await?;
+        if stop && attempt > task.attempt {
+            return Err(Error::Missing(format!("task {id} has no attempt {attempt}")));
+        }
         let (sender, events) = mpsc::channel(EVENT_LIMIT);
         let master = self.clone();
         tokio::spawn(async move {

@@ -21,6 +21,11 @@ const NAME_LIMIT: usize = 200;
 const DURATION_LIMIT_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// The label that every worker has: its own name.
 pub(crate) const WORKER_LABEL: &str = "worker";
+/// The reason of a task that went to a legacy worker, which reports no outcome.
+pub(crate) const SENT: &str = "sent";
+/// The fields of [`Spec`] that a legacy worker cannot follow: it receives only a command line.
+pub(crate) const NOT_FOR_LEGACY: [&str; 5] =
+    ["env", "directory", "input", "time_limit_ms", "attempts"];
 
 /// Names and values.
 pub type Labels = BTreeMap<String, String>;
@@ -126,8 +131,10 @@ impl Spec {
     pub fn check(&self) -> Parsed<()> {
         match (self.cmd.trim().is_empty(), self.argv.first().is_none_or(String::is_empty)) {
             (true, true) => return Err(wrong("cmd", "missing: a command line, or `argv`")),
-            (false, false) => return Err(wrong("argv", "give this or `cmd`, not both")),
-            (true, false) | (false, true) => (),
+            (false, _) if !self.argv.is_empty() => {
+                return Err(wrong("argv", "give this or `cmd`, not both"));
+            }
+            (true, false) | (false, _) => (),
         }
         let texts = [&self.cmd, &self.directory].into_iter().chain(&self.argv);
         for text in texts.chain(self.env.iter().flat_map(|(name, value)| [name, value])) {
@@ -404,6 +411,7 @@ mod tests {
             ("{}", "cmd: missing"),
             (r#"{"comand":"true"}"#, "unknown field `comand`"),
             (r#"{"cmd":"true","argv":["true"]}"#, "argv: give this or `cmd`"),
+            (r#"{"cmd":"true","argv":[""]}"#, "argv: give this or `cmd`"),
             (r#"{"cmd":"a\u0000b"}"#, "zero byte"),
             (r#"{"cmd":"true","key":"\u0000"}"#, "key: "),
             (r#"{"cmd":"true","env":{"A=B":"c"}}"#, "env: `A=B`"),

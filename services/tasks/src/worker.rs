@@ -7,6 +7,7 @@
 mod attempt;
 mod command;
 mod old_master;
+mod printer;
 mod session_file;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,6 +28,7 @@ pub(crate) use self::attempt::Limits;
 use self::attempt::Runner;
 use self::command::{Guardians, Wish};
 use self::session_file::SessionFile;
+use crate::access::TokenSource;
 use crate::client::link::{Incoming, Link, Outgoing, connect};
 use crate::queue::Heartbeat;
 use crate::service::heartbeat_interval;
@@ -58,12 +60,12 @@ pub(crate) struct Config {
     pub(crate) labels: Labels,
     pub(crate) slots: u32,
     pub(crate) masters: Vec<String>,
-    pub(crate) token: Option<String>,
+    pub(crate) token: TokenSource,
     pub(crate) limits: Limits,
     /// How long running tasks may go on after the worker was told to stop.
     pub(crate) drain: Duration,
     /// See `worker/session_file.rs`.
-    pub(crate) session_file: PathBuf,
+    pub(crate) session_file: Option<PathBuf>,
 }
 
 /// An attempt, as observers see it.
@@ -173,15 +175,17 @@ impl Worker {
         connector: chassis::channel::Connector,
         mut shutdown: Shutdown,
     ) -> anyhow::Result<()> {
-        match SessionFile::open(&self.config.session_file).await {
-            Ok((file, last)) => {
-                self.session_file = Some(file);
-                self.ended_sessions.extend(last);
-                self.write_session();
-            }
-            Err(error) => {
-                let file = self.config.session_file.display();
-                warn!(%file, %error, "after a crash, tasks wait for the end of the lease");
+        if let Some(path) = self.config.session_file.clone() {
+            match SessionFile::open(&path).await {
+                Ok((file, last)) => {
+                    self.session_file = Some(file);
+                    self.ended_sessions.extend(last);
+                    self.write_session();
+                }
+                Err(error) => {
+                    let file = path.display();
+                    warn!(%file, %error, "after a crash, tasks wait for the end of the lease");
+                }
             }
         }
         let (mut backoff, mut next, mut last_chance) = (FIRST_BACKOFF, 0, None);
@@ -194,8 +198,7 @@ impl Worker {
                 }
             }
             let master = self.config.masters[next % self.config.masters.len()].clone();
-            let token = self.config.token.as_deref();
-            match connect(&connector, &master, token, CONNECT_DEADLINE).await {
+            match connect(&connector, &master, &self.config.token, CONNECT_DEADLINE).await {
                 Ok(Link::Ours(sender, messages)) => {
                     self.show(|view| view.master = Some(master.clone()));
                     let started = Instant::now();

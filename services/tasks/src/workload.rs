@@ -13,6 +13,7 @@ use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::access::TokenSource;
 use crate::client;
 use crate::task::{Filter, Labels, Spec, Task};
 
@@ -54,7 +55,7 @@ pub static WORKLOAD: Workload = Workload {
 };
 
 fn connect(client: &Client, deadline: Duration) -> anyhow::Result<client::Client> {
-    let token = client.setting("TASKS_TOKEN");
+    let token = TokenSource::from_settings(|name| client.setting(name)).read()?;
     let addresses = client.addresses("task-master");
     client::Client::new(client.connector(), &addresses, deadline, token.as_deref())
 }

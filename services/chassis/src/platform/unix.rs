@@ -134,6 +134,11 @@ pub fn is_own(file: &Metadata) -> bool {
     file.uid() == getuid().as_raw()
 }
 
+/// Keeps other users out of a folder.
+pub fn make_private(folder: &Path) -> io::Result<()> {
+    std::fs::set_permissions(folder, std::os::unix::fs::PermissionsExt::from_mode(0o700))
+}
+
 /// Opens a folder. Syncing it makes the names of its files durable.
 pub fn open_folder(path: &Path) -> io::Result<File> {
     File::open(path)

@@ -147,6 +147,12 @@ pub fn is_own(_: &Metadata) -> bool {
     true
 }
 
+/// Changes nothing: a folder inherits the rights of its parent, which are private in a user's
+/// profile.
+pub fn make_private(_: &Path) -> io::Result<()> {
+    Ok(())
+}
+
 /// Opens a folder. Syncing it makes the names of its files durable.
 pub fn open_folder(path: &Path) -> io::Result<File> {
     // Only a folder that is open for writing can be synced.

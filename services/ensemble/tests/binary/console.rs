@@ -334,18 +334,30 @@ fn browsers_without_certificate_reach_only_the_page() {
     site.succeed(&["certs"]);
     site.up(&["--tls"]);
     site.wait_for_output(&format!("Console: https://127.0.0.1:{}/", site.console[0]));
-    let tls = Some(browser(&site));
-    let console = Console { tls: tls.clone(), ..Console::of(&site) };
-    console.wait_until_all_serve();
-    console.wait_until_all_are_connected();
+    let console = Console { tls: Some(browser(&site)), ..Console::of(&site) };
+    // The console would lend its certificate to every visitor, so it demands a login.
+    assert_eq!(console.get("/events").0, 401);
+    let log = site.succeed(&["logs", "console"]);
+    let token = &log.split_once("#token=").expect("a link with the token").1[..32];
+    let (json_body, login) = ("content-type: application/json\r\n", json!({ "token": token }));
+    let (_, head, _) = console.request("POST", "/login", json_body, &login.to_string());
+    let cookie = head.split("set-").find(|it| it.starts_with("cookie: ")).expect("a cookie");
+    let cookie = format!("{}\r\n", cookie.split(';').next().expect("its value"));
+    eventually("the console observes A", || {
+        console.request("GET", "/history", &cookie, "").2.contains("overlay/A").then_some(())
+    });
     // Everything else needs a certificate.
     for path in ["/metrics", "/grpc.health.v1.Health/Check"] {
         assert_eq!(console.get(path).0, 404, "{path}");
     }
     site.succeed(&["health", "console"]);
     // The port for spans needs a certificate too.
-    let traces = Console { address: format!("127.0.0.1:{}", site.console[1]), tls };
-    let mut stranger = traces.connect();
+    assert_demands_certificate(&site, site.console[1]);
+}
+
+pub(crate) fn assert_demands_certificate(site: &Site, port: u16) {
+    let server = Console { address: format!("127.0.0.1:{port}"), tls: Some(browser(site)) };
+    let mut stranger = server.connect();
     let asked = stranger.write_all(b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n");
     let refused = asked.and_then(|()| stranger.read(&mut [0]));
     assert!(refused.is_err(), "accepted without a certificate: {refused:?}");

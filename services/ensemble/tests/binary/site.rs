@@ -146,13 +146,6 @@ impl Site {
         fs::write(self.path().join(path), text).expect("written");
     }
 
-    /// Adds a variable to the services whose environment has this line in the compose file.
-    pub(crate) fn set_beside(&self, line: &str, variable: &str) {
-        let compose = fs::read_to_string(self.path().join("compose.yaml")).expect("readable");
-        assert!(compose.contains(line), "no {line:?}");
-        self.write("compose.yaml", &compose.replace(line, &format!("{line}\n  {variable}")));
-    }
-
     /// Starts `ensemble up` with these arguments, and waits until all services are healthy.
     pub(crate) fn up(&mut self, arguments: &[&str]) -> u32 {
         let pid = self.start(arguments);

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::channel::{Connector, reason};
+use chassis::channel::{Channel, Connector, reason};
 use proto::documents::core as document;
 use proto::documents::core::node_service_client::NodeServiceClient;
 use proto::ensemble::tasks::v1 as pb;
@@ -15,11 +15,14 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Status};
 
 use super::{MESSAGE_LIMIT, authorized, wire};
+use crate::access::TokenSource;
 use crate::queue::Heartbeat;
 use crate::task::{Report, Run, Spec};
 
 /// Messages that wait to be sent.
 const OUTGOING_LIMIT: usize = 4;
+/// Servers of gRPC for Go close a connection that pings more than once in five minutes.
+const LEGACY_PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 
 /// A message of the worker.
 #[derive(Debug, Default)]
@@ -56,13 +59,15 @@ pub(crate) enum Link {
 pub(crate) async fn connect(
     connector: &Connector,
     address: &str,
-    token: Option<&str>,
+    token: &TokenSource,
     deadline: Duration,
 ) -> anyhow::Result<Link> {
     let channel = connector.connect(address, deadline).await?;
+    let token = token.read()?;
+    let token = token.as_deref();
     let (sender, outgoing) = mpsc::channel(OUTGOING_LIMIT);
     let outgoing = ReceiverStream::new(outgoing).map(write_message);
-    let mut client = WorkerServiceClient::new(channel.clone());
+    let mut client = WorkerServiceClient::new(channel);
     client = client.max_decoding_message_size(MESSAGE_LIMIT);
     let working = client.work(authorized(Request::new(outgoing), token)?);
     let failed = |status: Status| anyhow::anyhow!("{address}: {}", reason(&status));
@@ -73,15 +78,36 @@ pub(crate) async fn connect(
             Ok(Link::Ours(sender, Box::pin(messages)))
         }
         Err(status) if status.code() == Code::Unimplemented => {
-            let mut client = NodeServiceClient::new(channel);
+            let channel =
+                connector.connect_with_ping_interval(address, deadline, LEGACY_PING_INTERVAL);
             let request = Request::new(document::Request { action: "worker".into() });
-            let commands = client.assign_task(authorized(request, token)?);
-            let commands = tokio::time::timeout(deadline, commands).await.context("no answer")?;
-            let commands = commands.map_err(failed)?.into_inner();
-            Ok(Link::Old(Box::pin(commands.map(move |command| Ok(command.map_err(broken)?.data)))))
+            Ok(Link::Old(legacy_commands(channel.await?, authorized(request, token)?)))
         }
         Err(status) => Err(failed(status)),
     }
+}
+
+/// The commands of a legacy master. The call has no deadline, because a server in Go answers only
+/// when it has the first command.
+fn legacy_commands(channel: Channel, request: Request<document::Request>) -> Messages<String> {
+    let (sender, commands) = mpsc::channel(1);
+    tokio::spawn(async move {
+        let forward = async {
+            let mut stream = NodeServiceClient::new(channel).assign_task(request).await?;
+            while let Some(command) = stream.get_mut().message().await? {
+                // Fails when the worker has left, which ends this task.
+                let _ = sender.send(Ok(command.data)).await;
+            }
+            Ok::<_, Status>(())
+        };
+        tokio::select! {
+            () = sender.closed() => (),
+            ended = forward => if let Err(status) = ended {
+                let _ = sender.send(Err(anyhow::anyhow!("{}", reason(&status)))).await;
+            },
+        }
+    });
+    Box::pin(ReceiverStream::new(commands))
 }
 
 fn write_message(message: Outgoing) -> pb::WorkRequest {

@@ -11,11 +11,23 @@ pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
     Ok((pair.0.to_owned(), pair.1.to_owned()))
 }
 
+/// Collects the values of an option. A repeated name is an error, because one value would be lost.
+fn unique(option: &str, pairs: Vec<(String, String)>) -> Result<Labels, Failure> {
+    let mut labels = Labels::new();
+    for (name, value) in pairs {
+        if labels.insert(name.clone(), value).is_some() {
+            return Err(Failure::new(format!("{option} {name}=…: give each name once")).code(2));
+        }
+    }
+    Ok(labels)
+}
+
 /// Milliseconds of a duration such as `1h 30m`.
 fn parse_duration(text: &str) -> Result<u64, String> {
     let duration: SignedDuration =
         text.parse().map_err(|_| "give a duration such as 90s, 5m or `1h 30m`")?;
-    duration.as_millis().try_into().map_err(|_| "it must not be negative".to_owned())
+    let milliseconds = u64::try_from(duration.as_millis()).ok().filter(|&it| it > 0);
+    milliseconds.ok_or_else(|| "it must be 1ms or more".to_owned())
 }
 
 /// A time, or the duration until then.
@@ -54,6 +66,7 @@ pub(super) struct SpecOptions {
     label: Vec<(String, String)>,
     /// How often the command may fail
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     attempts: u32,
     /// Time before the second attempt; it doubles with each further one
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
@@ -91,17 +104,17 @@ impl SpecOptions {
         let target = match (self.all, self.on.is_empty()) {
             (true, _) => Target::All,
             (false, true) => Target::Any,
-            (false, false) => Target::Labels(self.on.into_iter().collect()),
+            (false, false) => Target::Labels(unique("--on", self.on)?),
         };
         Ok(Spec {
             cmd,
             argv,
-            env: self.env.into_iter().collect(),
+            env: unique("--env", self.env)?,
             directory: self.directory.unwrap_or_default(),
             input,
             time_limit_ms: self.time_limit.unwrap_or_default(),
             priority: self.priority,
-            labels: self.label.into_iter().collect(),
+            labels: unique("--label", self.label)?,
             attempts: if self.attempts == 1 { 0 } else { self.attempts },
             backoff_ms: self.backoff.unwrap_or_default(),
             start_at: self.start,
@@ -135,14 +148,14 @@ pub(super) struct FilterOptions {
 }
 
 impl FilterOptions {
-    pub(super) fn read(self) -> Filter {
-        Filter {
+    pub(super) fn read(self) -> Result<Filter, Failure> {
+        Ok(Filter {
             ids: self.ids,
             state: self.state,
-            labels: self.label.into_iter().collect::<Labels>(),
+            labels: unique("--label", self.label)?,
             worker: self.worker.unwrap_or_default(),
             schedule: self.schedule.unwrap_or_default(),
             command: self.command.unwrap_or_default(),
-        }
+        })
     }
 }

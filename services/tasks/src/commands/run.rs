@@ -6,16 +6,51 @@ use anyhow::Context as _;
 use command::{Failure, Place, Session};
 use tokio::time::timeout;
 
-use crate::client::Client;
-use crate::task::{Event, Filter, Spec, State, Target, Task};
+use crate::client::{Client, legacy};
+use crate::task::{Event, Filter, SENT, Spec, State, Target, Task};
 
 /// How long the masters may be away while a task is followed.
 const RECONNECT_DEADLINE: Duration = Duration::from_secs(15 * 60);
 /// A task that has not begun after this time is reported as queued.
 const QUEUED_NOTICE: Duration = Duration::from_secs(2);
+/// A submission that takes longer may have reached the REST port of the course's master.
+const PROBE_DELAY: Duration = Duration::from_millis(300);
+const NO_OUTCOME: &str = "was sent, but the course's programs report neither output nor exit code";
+
+/// Submits a task and returns its id, or `None` from the course's master, which has no ids.
+pub(super) async fn submit(
+    client: &Client,
+    spec: Spec,
+    session: &Session,
+) -> Result<Option<i64>, Failure> {
+    let (masters, deadline) = (session.nodes("task-master"), session.deadline());
+    // The course's master is alone, and has no TLS.
+    let ([master], None) = (masters.as_slice(), session.connector().tls()) else {
+        return Ok(Some(client.submit(spec).await?));
+    };
+    let probe = async {
+        tokio::time::sleep(PROBE_DELAY).await;
+        legacy::is_at(&master.address, deadline).await
+    };
+    let address = tokio::select! {
+        true = probe => master.address.clone(),
+        submitted = client.submit(spec.clone()) => {
+            let address = legacy::rest_address(&master.address);
+            let is_foreign = submitted.as_ref().is_err_and(legacy::is_unimplemented);
+            if !is_foreign || !legacy::is_at(&address, deadline).await {
+                return Ok(Some(submitted?));
+            }
+            address
+        }
+    };
+    legacy::submit(&address, &spec, deadline).await?;
+    Ok(None)
+}
 
 pub(super) async fn run(client: &Client, spec: Spec, session: &Session) -> Result<(), Failure> {
-    let id = client.submit(spec).await?;
+    let Some(id) = submit(client, spec, session).await? else {
+        return Err(Failure::new(format!("the command {NO_OUTCOME}")).remedy("use `submit`"));
+    };
     let cancel = async {
         session.interrupted().await;
         let ids = vec![id];
@@ -81,6 +116,9 @@ pub(super) async fn print(
         let dropped = format!("the last {} bytes of output were dropped", task.dropped_bytes);
         session.progress(format!("task {id}: {dropped}; raise TASKS_OUTPUT_KIB")).await;
     }
+    if task.reason == SENT {
+        session.progress(format!("task {id} {NO_OUTCOME}")).await;
+    }
     Ok(task)
 }
 
@@ -90,6 +128,7 @@ fn end(task: &Task) -> Result<(), Failure> {
     // Exit codes of Windows have 32 bits.
     let code = exit_code.map_or(1, |code| u8::try_from(code).unwrap_or(u8::MAX));
     match state {
+        State::Succeeded if reason == SENT => Err(Failure::silent(1)),
         State::Succeeded => Ok(()),
         State::Cancelled => Err(Failure::new(format!("task {id}: {reason}")).code(130)),
         State::Queued | State::Running | State::Failed => Err(match &**reason {

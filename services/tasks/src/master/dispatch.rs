@@ -35,7 +35,7 @@ impl Order {
 pub(crate) struct Session {
     worker: Arc<str>,
     labels: Arc<Labels>,
-    /// It takes only tasks that run on every worker: see `service/old.rs`.
+    /// It is a legacy worker: see `service/old.rs`.
     is_old: bool,
     slots: usize,
     running: usize,
@@ -72,11 +72,6 @@ impl Session {
             (false, false) => self.slots,
         };
         limit.saturating_sub(self.running)
-    }
-
-    fn accepts(&self, target: &str) -> bool {
-        let is_for_it = || target.strip_prefix("worker=") == Some(&self.worker);
-        matches(target, &self.labels) && (!self.is_old || is_for_it())
     }
 
     /// Sends an order. One that is lost is repeated after the next heartbeat.
@@ -151,6 +146,17 @@ impl Sessions {
         list.map(|it| (it.worker.to_string(), it.slots, it.running.min(it.slots))).collect()
     }
 
+    /// Whether a worker gets tasks with this target. Our workers report the outcome, so a legacy
+    /// worker gets tasks for any worker only while none of ours takes them.
+    fn accepts(&self, session: &Session, target: &str) -> bool {
+        let takes_tasks = |it: &Session| !it.is_old && !it.is_draining && it.slots > 0;
+        match (session.is_old, target) {
+            (false, _) => matches(target, &session.labels),
+            (true, "") => !self.connected.values().any(takes_tasks),
+            (true, _) => target.strip_prefix("worker=") == Some(&session.worker),
+        }
+    }
+
     /// Takes tasks out of the queue for the free slots. They are sent after the transaction.
     ///
     /// A worker whose tasks are quick also gets some ahead of its slots, so that it need not wait
@@ -166,7 +172,7 @@ impl Sessions {
             targets = txn.ready_targets(free).await?;
         }
         targets.retain(|(target, _)| {
-            self.connected.values().any(|it| it.free(true) > 0 && it.accepts(target))
+            self.connected.values().any(|it| it.free(true) > 0 && self.accepts(it, target))
         });
         let mut targets = txn.by_priority(targets).await?;
         let mut assignments = Vec::new();
@@ -174,7 +180,10 @@ impl Sessions {
             for (target, ready) in &mut targets {
                 for (name, share) in self.divide(target, *ready, ahead) {
                     let session = self.connected.get_mut(&name).expect("it has a share");
-                    let leased = txn.lease(target, &name, &session.worker, share, ahead).await?;
+                    let leased = match session.is_old && target.is_empty() {
+                        true => txn.lease_to_legacy(&name, &session.worker, share).await?,
+                        false => txn.lease(target, &name, &session.worker, share, ahead).await?,
+                    };
                     session.running += leased.len();
                     *ready -= leased.len();
                     assignments.push((name, leased));
@@ -186,7 +195,7 @@ impl Sessions {
 
     /// Divides ready tasks with this target: each goes to the worker with the most free slots.
     fn divide(&self, target: &str, ready: usize, ahead: bool) -> BTreeMap<Arc<str>, usize> {
-        let matching = self.connected.iter().filter(|(_, it)| it.accepts(target));
+        let matching = self.connected.iter().filter(|(_, it)| self.accepts(it, target));
         let mut free: Vec<_> = matching.map(|(name, it)| (it.free(ahead), name)).collect();
         let mut shares = BTreeMap::new();
         for _ in 0..ready {

@@ -20,7 +20,7 @@ pub(crate) struct Heartbeat {
     pub(crate) worker: String,
     pub(crate) labels: Labels,
     pub(crate) slots: u32,
-    /// It takes only tasks that run on every worker, and reports nothing.
+    /// It is a legacy worker: see `service/old.rs`.
     pub(crate) is_old: bool,
     /// The attempts that it runs, or has ended and not yet reported successfully.
     pub(crate) runs: BTreeSet<Run>,
@@ -165,7 +165,8 @@ impl Transaction<'_> {
         if runs.is_empty() {
             return Ok(());
         }
-        let succeed = "UPDATE tasks SET state = 3, finished_at = $2, exit_code = 0
+        let succeed = "UPDATE tasks SET state = 3, finished_at = $2,
+                           exit_code = CASE WHEN reason = 'sent' THEN -1 ELSE 0 END
                        WHERE session = $1 AND state = 2 AND (id, attempt) IN
                            (SELECT CAST(value ->> 'task' AS BIGINT),
                                 CAST(value ->> 'attempt' AS BIGINT) FROM json_each($3))

@@ -66,7 +66,11 @@ impl Reader {
 
     /// Tasks, the newest first.
     pub(crate) async fn list(&self, filter: &Filter, before: i64, limit: u32) -> Result<Vec<Task>> {
-        let limit = if limit == 0 { DEFAULT_PAGE } else { limit.min(PAGE_LIMIT) };
+        if limit > PAGE_LIMIT {
+            let reason = format!("{limit}: at most {PAGE_LIMIT}; `before` gives the next page");
+            return Err(Error::Invalid("limit".into(), reason));
+        }
+        let limit = if limit == 0 { DEFAULT_PAGE } else { limit };
         let selection = Selection::of(filter)?.before(before);
         let mut connection = self.0.acquire().await?;
         let rows = selection.newest(&mut connection, TASK, limit as usize).await?;

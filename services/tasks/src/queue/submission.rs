@@ -21,6 +21,9 @@ impl NewTask {
     /// Checks a specification.
     pub(crate) fn new(spec: Spec) -> Result<Self> {
         spec.check()?;
+        if spec.backoff_ms > 0 && spec.attempts < 2 {
+            return Err(wrong("backoff_ms", "it has no effect without 2 or more attempts").into());
+        }
         let task = Self::of_checked(spec, 0, "");
         if task.json.len() > SPEC_LIMIT {
             let reason = format!("the task has {} bytes; at most {SPEC_LIMIT}", task.json.len());

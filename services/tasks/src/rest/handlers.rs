@@ -261,7 +261,12 @@ pub(super) async fn put_schedule(
     headers: HeaderMap,
     body: Bytes,
 ) -> Answer {
-    let schedule = Schedule { name, ..parse(&headers, &body)? };
+    let schedule: Schedule = parse(&headers, &body)?;
+    if !schedule.name.is_empty() && schedule.name != name {
+        let reason = format!("the path names `{name}`; give the same name, or none");
+        return Err(Error::Invalid("name".into(), reason).into());
+    }
+    let schedule = Schedule { name, ..schedule };
     let put = api.master.change(schedule, |txn, it| Box::pin(txn.put_schedule(it))).await?;
     Ok(axum_json(&put))
 }

@@ -1,6 +1,6 @@
-//! The document's `core.NodeService`, for its old workers. They take only tasks that run on every
-//! worker, as all tasks of the document do. They report nothing, so their part of such a task ends
-//! when it was sent.
+//! The document's `core.NodeService`, for its old workers. They take tasks that run on every
+//! worker, and tasks for any worker while none of ours is connected. They report nothing, so a task
+//! ends without an exit code when it was sent.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -17,7 +17,7 @@ use super::workers::CONNECTIONS;
 use super::{Answer, Service, heartbeat_interval};
 use crate::master::Order;
 use crate::queue::{Error, Heartbeat, Result};
-use crate::task::{End, Run, Spec};
+use crate::task::{End, NOT_FOR_LEGACY, Run, SENT, Spec};
 
 /// Commands that wait for a slow worker.
 const COMMAND_LIMIT: usize = 64;
@@ -62,16 +62,24 @@ impl Service {
     }
 
     async fn send(&self, session: &str, commands: &Commands, run: Run, spec: &Spec) -> Result<()> {
-        let data = spec.command_line();
-        if commands.send(Ok(document::Response { data })).await.is_ok() {
-            let end = End { exit_code: Some(0), reason: "sent".into(), ..End::default() };
-            let sent = (session.to_owned(), run, end);
-            let end = self
-                .master
-                .change(sent, |txn, (session, run, end)| Box::pin(txn.end(session, *run, end)));
-            end.await?;
-        }
-        Ok(())
+        let fields = serde_json::json!(spec);
+        let end = match NOT_FOR_LEGACY.iter().find(|field| fields.get(field).is_some()) {
+            Some(field) => {
+                let reason = format!("a legacy worker cannot run a task with `{field}`");
+                End { reason, ..End::default() }
+            }
+            None => {
+                let command = document::Response { data: spec.command_line() };
+                if commands.send(Ok(command)).await.is_err() {
+                    return Ok(());
+                }
+                End { exit_code: Some(0), reason: SENT.into(), ..End::default() }
+            }
+        };
+        let ended = (session.to_owned(), run, end);
+        self.master
+            .change(ended, |txn, (session, run, end)| Box::pin(txn.end(session, *run, end)))
+            .await
     }
 }
 
@@ -80,7 +88,7 @@ impl NodeService for Service {
     type AssignTaskStream = Pin<Box<dyn Stream<Item = Result<document::Response, Status>> + Send>>;
 
     async fn report_status(&self, _: Request<document::Request>) -> Answer<document::Response> {
-        Ok(Response::new(document::Response::default()))
+        Ok(Response::new(document::Response { data: "ok".into() }))
     }
 
     async fn assign_task(&self, _: Request<document::Request>) -> Answer<Self::AssignTaskStream> {

@@ -8,6 +8,7 @@ use chassis::platform::guardian::{Cause, Ended, Launch, Output, clock_ms};
 use tokio::sync::{mpsc, watch};
 
 use super::command::{Guardians, Wish};
+use super::printer;
 use crate::task::{Chunk, End, News, Report, Run, Spec};
 
 /// The pause after a guardian has failed, so that a short lack of processes or files does not use
@@ -64,6 +65,7 @@ impl Runner {
             let (mut kept, mut dropped, mut number) = (0, 0, 0);
             while let Some(Output { mut data, is_error }) = output.recv().await {
                 let length = data.len();
+                printer::print_head(run.task, kept + dropped, &data);
                 data.truncate(self.limits.output - kept);
                 kept += data.len();
                 dropped += length - data.len();

@@ -2,12 +2,13 @@
 
 use chassis::Shutdown;
 use chassis::platform::guardian::Output;
+use chassis::telemetry::names::PRIVATE_TARGET;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
 use tracing::{info, warn};
 
-use super::Worker;
 use super::command::Wish;
+use super::{Worker, printer};
 use crate::task::Spec;
 
 impl Worker {
@@ -32,10 +33,11 @@ impl Worker {
     }
 
     async fn obey(&self, command: String) {
-        let spec = Spec { cmd: command.clone(), ..Spec::default() };
+        info!(target: PRIVATE_TARGET, "received command: {command}");
+        let spec = Spec { cmd: command, ..Spec::default() };
         let launch = match self.runner.launch(spec, Vec::new()) {
             Ok(launch) => launch,
-            Err(reason) => return warn!(command, reason, "a command is refused"),
+            Err(reason) => return warn!(reason, "a command is refused"),
         };
         // There is no lease.
         let (lease_end, wish) = (watch::Sender::new(u64::MAX), watch::Sender::new(Wish::Run));
@@ -44,12 +46,12 @@ impl Worker {
             self.runner.guardians.run(launch, lease_end.subscribe(), wish.subscribe(), pieces);
         let printing = async {
             while let Some(Output { data, .. }) = output.recv().await {
-                info!(target: "output", "{}", String::from_utf8_lossy(&data).trim_end());
+                printer::print(None, &data);
             }
         };
         match tokio::join!(running, printing).0 {
-            Ok(ended) => info!(command, exit_code = ended.code, "a command has ended"),
-            Err(error) => warn!(command, %error, "the guardian of a command failed"),
+            Ok(ended) => info!(exit_code = ended.code, "a command has ended"),
+            Err(error) => warn!(%error, "the guardian of a command failed"),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use chassis::platform::{FileExt as _, OpenOptionsExt as _, guardian, refuse_links};
+use chassis::platform::{FileExt as _, OpenOptionsExt as _, guardian, is_own, refuse_links};
 use tokio::time::{Instant, sleep};
 
 /// After a worker was killed, its commands end within this time.
@@ -26,6 +26,9 @@ impl SessionFile {
         options.read(true).write(true).create(true).truncate(false);
         // In a folder for all users, the name could be a link to something else.
         let file = refuse_links(&mut options).mode(0o600).open(path)?;
+        if !is_own(&file.metadata()?) {
+            return Err(io::Error::other("it belongs to another user"));
+        }
         let started = Instant::now();
         while let Err(error) = file.try_lock() {
             if started.elapsed() >= LOCK_TIMEOUT {

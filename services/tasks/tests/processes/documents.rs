@@ -1,41 +1,120 @@
 //! Workers and masters of the document, beside ours.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use chassis::channel::Connector;
 use proto::documents::core::node_service_client::NodeServiceClient;
 use proto::documents::core::node_service_server::{NodeService, NodeServiceServer};
 use proto::documents::core::{Request as Action, Response as Command};
+use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
+use proto::ensemble::observe::v1::{LogLevel, WatchRequest};
 use tasks::task::{Spec, State, Target};
+use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::server::Server;
+use testing::wait;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt as _};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster::{Cluster, DEADLINE, shell_command, until_logged};
 
+async fn next(commands: &mut Streaming<Command>) -> String {
+    tokio::time::timeout(DEADLINE, commands.message()).await.unwrap().unwrap().unwrap().data
+}
+
 #[tokio::test]
-async fn old_worker_receives_tasks_for_every_worker() {
-    let cluster = Cluster::start(0, &[]);
-    cluster.client().workers().await.unwrap();
+async fn old_worker_receives_bare_commands_while_none_of_ours_is_connected() {
+    let mut cluster = Cluster::start(1, &[]);
+    let tasks = cluster.client();
+    let first = tasks.submit(shell_command("true")).await.unwrap();
+    cluster.until(first, |task| task.state == State::Succeeded).await;
     let channel = Connector::new(None).connect(&cluster.addresses[0], DEADLINE).await.unwrap();
     let mut client = NodeServiceClient::new(channel);
     client.report_status(Action::default()).await.unwrap();
     let mut commands = client.assign_task(Action::default()).await.unwrap().into_inner();
-    let for_one = cluster.client().submit(shell_command("not for it")).await.unwrap();
+    wait::until(cluster.masters[0].as_ref().unwrap(), async || {
+        (tasks.workers().await.unwrap().len() == 2).then_some(())
+    })
+    .await;
+    let ours = tasks.submit(shell_command("true")).await.unwrap();
+    assert_eq!(cluster.until(ours, |task| task.state.is_final()).await.exit_code, Some(0));
     let argv = vec!["echo".into(), "a b".into()];
-    let spec = Spec { argv, target: Target::All, ..Spec::default() };
-    let id = cluster.client().submit(spec).await.unwrap();
-    let command =
-        tokio::time::timeout(DEADLINE, commands.message()).await.unwrap().unwrap().unwrap();
-    assert_eq!(command.data, "echo 'a b'");
-    cluster.until(id, |task| task.state == State::Succeeded).await;
-    let parts = cluster.client().show(id).await.unwrap().parts;
-    assert_eq!(parts.iter().map(|part| &*part.reason).collect::<Vec<_>>(), ["sent"]);
-    cluster.until(for_one, |task| task.state == State::Queued).await;
+    let all = tasks.submit(Spec { argv, target: Target::All, ..Spec::default() }).await.unwrap();
+    assert_eq!(next(&mut commands).await, "echo 'a b'");
+    cluster.until(all, |task| task.state == State::Succeeded).await;
+
+    tasks.drain("worker-1", false).await.unwrap();
+    cluster.workers[0] = None;
+    let elsewhere = Spec { directory: "/tmp".into(), ..shell_command("not for it") };
+    let elsewhere = tasks.submit(elsewhere).await.unwrap();
+    let bare = tasks.submit(shell_command("echo hello world")).await.unwrap();
+    assert_eq!(next(&mut commands).await, "echo hello world");
+    let sent = cluster.until(bare, |task| task.state.is_final()).await;
+    assert_eq!((&*sent.reason, sent.exit_code), ("sent", None));
+    assert_eq!(tasks.show(elsewhere).await.unwrap().task.state, State::Queued);
+    cluster.shell().fail("run -- true", 1).await;
 }
 
-/// Sends one command, and nothing more.
+#[tokio::test]
+async fn output_is_on_the_console_of_the_worker_but_not_for_observers() {
+    let cluster = Cluster::start(1, &[]);
+    let worker = cluster.workers[0].as_ref().unwrap();
+    until_logged(worker, "serving").await;
+    let channel = Connector::new(None).connect(&cluster.worker_addresses[0], DEADLINE).await;
+    let request = WatchRequest { logs: LogLevel::Trace.into(), ..WatchRequest::default() };
+    let watching = ObserveServiceClient::new(channel.unwrap()).watch(request).await;
+    let mut seen = watching.unwrap().into_inner();
+    let id = cluster.client().submit(shell_command("echo confidential; sleep 0.2")).await.unwrap();
+    until_logged(worker, "\"message\":\"confidential\"").await;
+    cluster.until(id, |task| task.state.is_final()).await;
+    worker.signal(rustix::process::Signal::TERM);
+    while let Ok(Some(response)) = seen.message().await {
+        assert!(!format!("{response:?}").contains("confidential"), "{response:?}");
+    }
+}
+
+#[tokio::test]
+async fn workers_without_settings_start_side_by_side() {
+    let cluster = Cluster::start(0, &[]);
+    let folder = cluster.folder.path().display().to_string();
+    let variables = [("TASKS_MASTERS", cluster.addresses[0].clone()), ("TMPDIR", folder)];
+    let start = || Process::start(env!("CARGO_BIN_EXE_task-worker"), variables.clone());
+    let workers = [start(), start()];
+    let listed = wait::until(&workers[1], async || {
+        Some(cluster.client().workers().await.unwrap()).filter(|listed| listed.len() == 2)
+    });
+    let listed = listed.await;
+    assert_ne!(listed[0].name, listed[1].name);
+}
+
+#[tokio::test]
+async fn submit_falls_back_to_the_rest_port_of_an_old_master() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let shell = Shell::new(&tasks::COMMANDS, &[listener.local_addr().unwrap().to_string()]);
+    let (sender, mut bodies) = mpsc::channel(2);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut request = [0; 1_024];
+            let length = stream.read(&mut request).await.unwrap_or(0);
+            let request = String::from_utf8_lossy(&request[..length]).into_owned();
+            let status = if request.starts_with("POST /tasks ") { 200 } else { 404 };
+            let _ = stream.write_all(format!("HTTP/1.1 {status} \r\n\r\n").as_bytes()).await;
+            if status == 200 {
+                sender.send(request).await.unwrap();
+            }
+        }
+    });
+    let refused = shell.fail("submit --directory /tmp -- id", 1).await;
+    assert!(refused.contains("no options"), "{refused}");
+    assert_eq!(shell.run("submit -- echo hello").await.text.trim(), "sent");
+    assert!(bodies.recv().await.unwrap().ends_with(r#"{"cmd":"echo hello"}"#));
+}
+
+/// Sends one command, and nothing more. Like a server in Go, it sends no headers before that.
 struct OldMaster(String);
 
 #[tonic::async_trait]
@@ -50,6 +129,8 @@ impl NodeService for OldMaster {
         &self,
         _: Request<Action>,
     ) -> Result<Response<Self::AssignTaskStream>, Status> {
+        // Longer than a worker waits for a master of ours.
+        tokio::time::sleep(Duration::from_millis(2_500)).await;
         let command = tokio_stream::once(Ok(Command { data: self.0.clone() }));
         Ok(Response::new(Box::pin(command.chain(tokio_stream::pending()))))
     }

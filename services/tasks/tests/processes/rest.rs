@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
+use testing::commands::Shell;
 use testing::process::{Process, free_address};
 
 use crate::cluster::{Cluster, DEADLINE, until_logged};
@@ -72,7 +73,15 @@ async fn wrong_requests_are_answered_with_the_problem() {
     let cluster = Cluster::start(0, &[]);
     cluster.client().workers().await.unwrap();
     let cross_site = format!("{JSON}Sec-Fetch-Site: cross-site\r\n");
+    let other_origin = format!("{JSON}Origin: http://example.org\r\n");
+    let other_name = r#"{"name":"b","cron":"* * * * *","spec":{"cmd":"x"}}"#;
     for (request, headers, body, status, said) in [
+        ("POST /tasks/1/retry", &*other_origin, "", 403, "another site has sent this"),
+        ("POST http://rebound.example/tasks", JSON, r#"{"cmd":"x"}"#, 403, "as localhost"),
+        ("POST /tasks?priority=5", JSON, r#"{"cmd":"x"}"#, 400, "no query parameters"),
+        ("POST /tasks", JSON, r#"{"cmd":"x","backoff_ms":5}"#, 400, "no effect"),
+        ("GET /tasks?limit=1001", "", "", 400, "at most 1000"),
+        ("PUT /schedules/a", JSON, other_name, 400, "the path names `a`"),
         ("POST /tasks", JSON, "cmd=true", 400, "the body: expected value"),
         ("POST /tasks", JSON, r#"{"comand":"x"}"#, 400, "unknown field `comand`"),
         ("POST /tasks", JSON, r#"{"cmd":"x","after":[7]}"#, 400, "after: there is no task 7"),
@@ -100,6 +109,10 @@ async fn without_the_token_nobody_is_served() {
     let cluster = Cluster::start(0, &[("TASKS_TOKEN", "a secret token")]);
     until_logged(cluster.masters[0].as_ref().unwrap(), "serving").await;
     assert_eq!(ask(&cluster, "GET /tasks", "", "").await.status, 401);
+    assert_eq!(ask(&cluster, "GET /health", "", "").await.status, 200);
+    assert_eq!(ask(&cluster, "GET /nothing", "", "").await.status, 404);
+    let refused = Shell::new(&tasks::COMMANDS, &cluster.rest_addresses).fail("list", 1).await;
+    assert!(refused.contains("Authorization: Bearer TOKEN"), "gRPC on the REST port: {refused}");
     let token = "Authorization: Bearer a secret token\r\n";
     assert_eq!(ask(&cluster, "GET /tasks", token, "").await.status, 200);
     let refused = cluster.shell().fail("list", 1).await;
@@ -108,4 +121,11 @@ async fn without_the_token_nobody_is_served() {
     let variables = [("TASKS_ADDRESS", address), ("TASKS_MASTERS", master)];
     let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
     until_logged(&worker, "this master wants the header").await;
+}
+
+#[tokio::test]
+async fn empty_list_of_programs_does_not_allow_all() {
+    let variables = [("TASKS_ADDRESS", free_address()), ("TASKS_PROGRAMS", " , ".into())];
+    let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
+    assert!(worker.refused(DEADLINE).await.contains("TASKS_PROGRAMS names no program"));
 }

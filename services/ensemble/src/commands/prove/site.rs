@@ -99,6 +99,8 @@ fn prepare(home: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> 
     environment.set("CHASSIS_FAULTS", "on".to_owned());
     // There is no console that receives traces.
     environment.set("OTEL_TRACES_EXPORTER", "none".to_owned());
+    // Otherwise every local user could run commands during the proof.
+    environment.set("TASKS_TOKEN", chassis::secret());
     let context = Context { file, environment, palette };
     ensure!(
         context.folder()?.holder()?.is_none(),

@@ -1,0 +1,30 @@
+//! The settings of a topology that decide who gets in.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::topology::{MountedPath, Unit};
+
+/// Variables and their values.
+type Settings = BTreeMap<String, String>;
+
+/// Whether the environment of a service contains a token or a key.
+pub(crate) fn has_secrets(settings: &Settings) -> bool {
+    settings.keys().any(|name| name.ends_with("_TOKEN") || name.ends_with("_KEY"))
+}
+
+/// Removes the token files in volumes. Containers generate these tokens because other containers
+/// reach them; processes on loopback have a token only if the user sets one.
+pub(crate) fn remove_generated_tokens(settings: &mut Settings, mounts: &[(String, MountedPath)]) {
+    let is_in_volume = |file: &str| {
+        mounts.iter().any(|(_, mount)| mount.is_volume && Path::new(file).starts_with(&mount.path))
+    };
+    settings.retain(|name, value| !(name.ends_with("_TOKEN_FILE") && is_in_volume(value)));
+}
+
+/// Returns what the user should know about a service, such as who can use it.
+pub(crate) fn notices(unit: &Unit) -> Vec<String> {
+    let settings = unit.environment.clone().into_iter().collect();
+    let of_systems = catalog::NOTICES.iter().flat_map(|notices| notices(unit.role.name, &settings));
+    of_systems.chain(console::notices(unit.role.name, &settings)).map(str::to_owned).collect()
+}

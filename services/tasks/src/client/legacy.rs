@@ -1,0 +1,69 @@
+//! A client of the course's master, which has one request: `POST /tasks` with a command line.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use chassis::client::CallError;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use crate::task::Spec;
+
+/// The port on which the course's master serves REST.
+const REST_PORT: u16 = 9092;
+/// The most bytes of the first line of a response.
+const STATUS_LINE_LIMIT: u64 = 1 << 10;
+
+/// Whether the server does not have our service.
+pub(crate) fn is_unimplemented(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(status) if status.code() == Code::Unimplemented)
+}
+
+/// Adds the remedy to the error of a server that does not have our service.
+pub(super) fn explain(error: CallError) -> CallError {
+    let reason = "this server is no master of ours; the course's master takes only `submit`";
+    if is_unimplemented(&error) {
+        CallError::Rejected(Status::unimplemented(reason))
+    } else {
+        error
+    }
+}
+
+/// The REST address of the course's master that serves gRPC at this address.
+pub(crate) fn rest_address(grpc_address: &str) -> String {
+    format!("{}:{REST_PORT}", grpc_address.rsplit_once(':').unwrap_or_default().0)
+}
+
+/// Whether the course's master serves REST here. Unlike ours, it has no `/health`.
+pub(crate) async fn is_at(address: &str, deadline: Duration) -> bool {
+    matches!(timeout(deadline, request(address, "GET /health", "")).await, Ok(Ok(404)))
+}
+
+/// Submits a command line.
+pub(crate) async fn submit(address: &str, spec: &Spec, deadline: Duration) -> anyhow::Result<()> {
+    let bare = Spec { cmd: spec.cmd.clone(), argv: spec.argv.clone(), ..Spec::default() };
+    ensure!(*spec == bare, "the course's master at {address} takes only a command, no options");
+    let body = serde_json::json!({ "cmd": spec.command_line() }).to_string();
+    let Ok(status) = timeout(deadline, request(address, "POST /tasks", &body)).await else {
+        bail!("{address} has not answered; it may run the command when a worker connects");
+    };
+    let status = status.with_context(|| format!("POST {address}/tasks"))?;
+    ensure!((200..300).contains(&status), "POST {address}/tasks: HTTP status {status}");
+    Ok(())
+}
+
+/// Sends one request, and returns the status of the response.
+async fn request(address: &str, start: &str, body: &str) -> anyhow::Result<u16> {
+    let mut stream = TcpStream::connect(address).await?;
+    let length = body.len();
+    let request = format!(
+        "{start} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
+         Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
+    );
+    stream.write_all(request.as_bytes()).await?;
+    let mut line = String::new();
+    BufReader::new(stream.take(STATUS_LINE_LIMIT)).read_line(&mut line).await?;
+    line.split(' ').nth(1).and_then(|status| status.parse().ok()).context("no HTTP response")
+}

@@ -1,0 +1,23 @@
+//! Prints the output of commands on the worker's console. Observers do not receive these lines.
+
+use chassis::telemetry::names::PRIVATE_TARGET;
+use tracing::info;
+
+/// The most bytes that are printed of an attempt whose output the master stores.
+const PRINT_LIMIT: usize = 8 << 10;
+
+/// Prints a piece of output line by line. `task` is `None` for a legacy master, which has no ids.
+pub(super) fn print(task: Option<i64>, piece: &[u8]) {
+    for line in String::from_utf8_lossy(piece).lines() {
+        info!(target: PRIVATE_TARGET, task, "{line}");
+    }
+}
+
+/// Prints the part of a piece that is within the limit. `offset` bytes came before it.
+pub(super) fn print_head(task: i64, offset: usize, piece: &[u8]) {
+    let Some(room) = PRINT_LIMIT.checked_sub(offset) else { return };
+    print(Some(task), &piece[..room.min(piece.len())]);
+    if piece.len() > room {
+        info!(target: PRIVATE_TARGET, task, "`ensemble tasks output {task}` prints the rest");
+    }
+}
