@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use clap::Parser;
-use command::{Check, Commands, Failure, Run, Session};
+use command::{Certs, Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -51,6 +51,11 @@ enum Broker {
 }
 
 impl Run for Broker {
+    fn usage(&self) -> Usage {
+        let certs = if matches!(self, Self::Check(_)) { Certs::Always } else { Certs::ToFindNodes };
+        Usage { certs, ..Usage::REQUEST }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let lines = match self {
             Self::Isprime { numbers } => {

@@ -21,7 +21,7 @@ use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 use tonic::transport::channel::ResponseFuture;
 use tonic::transport::{self, Endpoint};
-use tonic::{ConnectError, Status, TimeoutExpired};
+use tonic::{Code, ConnectError, Status, TimeoutExpired};
 use tower::Service;
 
 use crate::Tls;
@@ -38,6 +38,10 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(150);
 /// The beginning of a status message that generated clients create when the channel is not ready.
 /// Such a status has no source.
 const NOT_READY: &str = "Service was not ready";
+/// The reason of a call that a server answered with something else than HTTP/2.
+const NOT_GRPC: &str = "this port does not speak gRPC, or only with TLS; check the address";
+/// The reason of a call whose service or method the server does not have.
+const NO_SERVICE: &str = "this port belongs to another kind of server; check the address";
 
 type Connecting =
     Pin<Box<dyn Future<Output = Result<transport::Channel, transport::Error>> + Send>>;
@@ -201,12 +205,15 @@ impl Service<http::Request<Body>> for Channel {
 }
 
 /// Returns the innermost error, because tonic's outermost one says only `transport error`.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut error = error;
+fn root_cause(mut error: &(dyn std::error::Error + 'static)) -> String {
     while let Some(source) = error.source() {
         error = source;
     }
-    error.to_string()
+    match error.downcast_ref::<h2::Error>() {
+        // This side has closed the connection, because it cannot parse what it received.
+        Some(error) if error.is_go_away() && error.is_library() => NOT_GRPC.to_owned(),
+        _ => error.to_string(),
+    }
 }
 
 /// Why a call ended without a response from the other process.
@@ -246,8 +253,23 @@ pub fn loss(status: &Status) -> Option<Loss> {
 pub fn reason(status: &Status) -> String {
     match std::error::Error::source(status) {
         Some(error) => root_cause(error),
+        // Each gRPC library has its own words for it, and some have none.
+        None if status.code() == Code::Unimplemented => NO_SERVICE.to_owned(),
         None => status.message().to_owned(),
     }
+}
+
+/// Describes an error with its causes like `{:#}`, but a failed call by its [`reason`].
+pub fn describe(error: &anyhow::Error) -> String {
+    let mut causes = Vec::new();
+    for cause in error.chain() {
+        if let Some(status) = cause.downcast_ref::<Status>() {
+            causes.push(reason(status));
+            break;
+        }
+        causes.push(cause.to_string());
+    }
+    causes.join(": ")
 }
 
 /// Whether this is `HOST:PORT`, such as `127.0.0.1:50051`.

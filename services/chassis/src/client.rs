@@ -53,7 +53,7 @@ impl Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreachable(problem) => write!(f, "no node answers: {problem}"),
-            Self::Rejected(status) => f.write_str(status.message()),
+            Self::Rejected(status) => f.write_str(&reason(status)),
         }
     }
 }

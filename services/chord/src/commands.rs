@@ -7,8 +7,9 @@ mod nodes;
 mod ring;
 mod survey;
 
+use chassis::channel::is_address;
 use clap::{Parser, Subcommand};
-use command::{Commands, Failure, Run, Session};
+use command::{Commands, Failure, Run, Session, Usage};
 
 use self::survey::Survey;
 use crate::client::{Client, Error, Node};
@@ -61,6 +62,24 @@ enum Action {
 }
 
 impl Run for Chord {
+    const USAGE: Usage = Usage { value: true, escaped: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        let usage = Usage { endpoints: self.registry.is_none(), ..Usage::REQUEST };
+        match &self.action {
+            Action::Find(find) => Usage { value: !find.path, escaped: true, ..usage },
+            Action::Save(_) | Action::Remove(_) | Action::List(_) => {
+                Usage { escaped: true, ..usage }
+            }
+            Action::Locate(locate) => Usage { escaped: locate.key.is_some(), ..usage },
+            Action::Ring(ring) => Usage { json: ring.columns.is_none(), ..usage },
+            Action::Fingers(nodes::Fingers { node }) | Action::Quit(nodes::Quit { node }) => {
+                Usage { endpoints: usage.endpoints && !is_address(node), ..usage }
+            }
+            Action::Info(_) | Action::Check(_) | Action::GetInfo => usage,
+        }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let ring = Ring::new(session, self.registry).await?;
         match self.action {
@@ -118,7 +137,14 @@ impl<'a> Ring<'a> {
 
     /// The node with this id, this service or this `HOST:PORT`.
     async fn node(&self, name: &str) -> Result<Node, Failure> {
-        if let Ok(node) = self.session.node("chord-node", name) {
+        if self.registry.is_some() && is_address(name) {
+            let reason = format!("--registry has no effect, because {name} is an address");
+            return Err(Failure::new(reason).remedy("remove it").code(2));
+        }
+        // An id or a service of the topology here says nothing about another registry's nodes.
+        if self.registry.is_none()
+            && let Ok(node) = self.session.node("chord-node", name)
+        {
             return Ok(self.node_at(&node.address)?);
         }
         let survey = Survey::take(self).await?;

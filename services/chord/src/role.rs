@@ -56,7 +56,7 @@ async fn registry(chassis: Chassis) -> anyhow::Result<()> {
     let (circle, lease) = settings.check()?;
     let meter = chassis.telemetry.meter();
     let registry = Registry::new(circle, lease, chassis.events.clone(), &meter);
-    let services = Services::default().with(registry.server());
+    let services = registry.services(Services::default());
     chassis.serve(services, registry.remove_expired()).await
 }
 

@@ -1,5 +1,6 @@
 //! The gRPC services of the registry and the nodes, and the effects of the protocol.
 
+mod course;
 mod guard;
 mod hops;
 pub(crate) mod metrics;
@@ -108,6 +109,7 @@ impl Service {
     /// Adds the node service, which is ready while the node is a member, and the links.
     pub(crate) fn services(&self, services: Services) -> Services {
         let node = NodeServiceServer::new(self.clone());
+        let services = services.with(course::Process::Node(self.clone()).server());
         services.with_ready(node, self.0.ready.subscribe()).with(self.0.peers.service())
     }
 

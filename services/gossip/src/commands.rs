@@ -4,7 +4,7 @@ use chassis::channel::reason;
 use chassis::client::AnyNode;
 use clap::{Parser, Subcommand};
 use command::bytes::shown;
-use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, paint};
+use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
 use serde_json::{Value, json};
 
 use crate::PANEL;
@@ -76,6 +76,17 @@ enum Action {
 }
 
 impl Run for Gossip {
+    const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        Usage {
+            endpoints: self.node.is_none(),
+            value: matches!(self.action, Action::Get { .. }),
+            until_ctrl_c: matches!(self.action, Action::Watch { .. }),
+            ..Usage::REQUEST
+        }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let new = |addresses: &[String]| {
             AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)

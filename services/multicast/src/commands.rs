@@ -5,7 +5,7 @@ use std::pin::pin;
 use chassis::client::AnyNode;
 use clap::Parser;
 use command::bytes::shown;
-use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, paint};
+use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
 use serde_json::{Value, json};
 
 use crate::PANEL;
@@ -70,6 +70,11 @@ struct Start {
 }
 
 impl Run for Multicast {
+    fn usage(&self) -> Usage {
+        let until_ctrl_c = matches!(self, Self::Chat { .. } | Self::Watch { count: None, .. });
+        Usage { until_ctrl_c, ..Usage::REQUEST }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = session.client("multicast-node", |addresses| {
             AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)

@@ -1,9 +1,13 @@
-//! The client of a process.
+//! The client of a process. A process without our service, such as a student's, is asked in the
+//! course's protocol.
+
+mod course;
 
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::channel::{Channel, Connector};
+use chassis::channel::{Channel, Connector, Loss, loss, reason};
+use proto::documents::overlay_node_client::OverlayNodeClient;
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
 use serde::{Deserialize, Serialize};
@@ -13,12 +17,23 @@ use tonic_types::StatusExt as _;
 /// Limits a response, in bytes.
 const ANSWER_LIMIT: usize = 4 << 20;
 
+pub use proto::documents::MetricsResponse as CourseMetrics;
 pub use proto::ensemble::overlay::v1::{GetMetricsResponse as Metrics, Operation, Team};
 
 /// Sends requests to one process. Clones share its connection.
 #[derive(Clone, Debug)]
 pub struct Client {
     service: OverlayServiceClient<Channel>,
+    course: OverlayNodeClient<Channel>,
+}
+
+/// The load of a process, in the protocol that it has.
+#[derive(Clone, Debug)]
+pub enum Load {
+    /// From a process of ours.
+    Ours(Metrics),
+    /// From a process that has only the course's protocol.
+    Course(CourseMetrics),
 }
 
 /// The combined result of all processes.
@@ -29,7 +44,7 @@ pub struct Answer {
     /// Whether the result is complete. A count or a digest is complete if every byte was processed,
     /// by any worker.
     pub complete: bool,
-    /// The processes that took part, in the order of the tree.
+    /// The processes that took part, in the order of the tree. The course's protocol has none.
     pub visits: Vec<Visit>,
     /// The processes that did not take part.
     pub missing: Vec<Missing>,
@@ -61,7 +76,7 @@ pub struct Visit {
 pub struct Missing {
     /// The process.
     pub process: String,
-    /// `unreachable`, `late`, `busy` or `visited`.
+    /// `unreachable`, `late`, `busy` or `visited`; `not in the result` in the course's protocol.
     pub reason: String,
     /// First byte and number of bytes that were not processed as a result.
     pub part: Option<(u64, u64)>,
@@ -87,6 +102,8 @@ pub enum Refusal {
     Invalid(String),
     /// The process did not answer. It may have processed the request.
     Failed(String),
+    /// The server does not have the service.
+    Unsupported(String),
 }
 
 impl std::fmt::Display for Refusal {
@@ -96,7 +113,9 @@ impl std::fmt::Display for Refusal {
                 write!(f, "too many requests are waiting; retry in {after:?}")
             }
             Self::Expired => write!(f, "no answer in time"),
-            Self::Invalid(reason) | Self::Failed(reason) => f.write_str(reason),
+            Self::Invalid(reason) | Self::Failed(reason) | Self::Unsupported(reason) => {
+                f.write_str(reason)
+            }
         }
     }
 }
@@ -106,7 +125,11 @@ impl std::error::Error for Refusal {}
 impl From<Status> for Refusal {
     fn from(status: Status) -> Self {
         let (code, message) = (status.code(), status.message());
-        if code == Code::ResourceExhausted {
+        if matches!(loss(&status), Some(Loss::Unsent | Loss::Broken)) {
+            Self::Failed(reason(&status))
+        } else if code == Code::Unimplemented {
+            Self::Unsupported(reason(&status))
+        } else if code == Code::ResourceExhausted {
             let after = status.get_details_retry_info().and_then(|info| info.retry_delay);
             Self::Exhausted(after.unwrap_or(Duration::from_millis(100)))
         } else if [Code::DeadlineExceeded, Code::Cancelled].contains(&code) {
@@ -131,8 +154,9 @@ impl Client {
         deadline: Duration,
     ) -> anyhow::Result<Self> {
         let channel = connector.connect(address, deadline).await?;
+        let course = OverlayNodeClient::new(channel.clone());
         let service = OverlayServiceClient::new(channel).max_decoding_message_size(ANSWER_LIMIT);
-        Ok(Self { service })
+        Ok(Self { service, course })
     }
 
     /// Sends a payload through the overlay and waits for the result, for at most `deadline`.
@@ -147,18 +171,39 @@ impl Client {
         team: Team,
         deadline: Duration,
     ) -> Result<Answer, Refusal> {
-        let mut request = Request::new(pb::ForwardRequest {
+        let message = pb::ForwardRequest {
             payload: payload.into(),
             hops: Vec::new(),
             operation: operation.into(),
             team: team.into(),
             budget_ms: Some(u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX)),
-        });
+        };
+        let payload = message.payload.clone();
+        let mut request = Request::new(message);
         // The process returns a partial result at the end of its budget, so the call must last
         // slightly longer.
         request.set_timeout(deadline + Duration::from_millis(200));
-        let answer = self.service.clone().forward(request).await?.into_inner();
-        Ok(Answer::new(answer, operation))
+        match self.service.clone().forward(request).await {
+            Ok(answer) => Ok(Answer::new(answer.into_inner(), operation)),
+            Err(status) if status.code() == Code::Unimplemented => {
+                self.course_forward(&payload, operation, team, deadline).await
+            }
+            Err(status) => Err(status.into()),
+        }
+    }
+
+    /// Returns the state of a process that may not be ours.
+    ///
+    /// # Errors
+    ///
+    /// The process does not answer before the deadline.
+    pub async fn load(&self, deadline: Duration) -> anyhow::Result<Load> {
+        match self.metrics(deadline).await {
+            Err(error) if matches!(error.downcast_ref(), Some(Refusal::Unsupported(_))) => {
+                Ok(Load::Course(self.course_metrics(deadline).await?))
+            }
+            metrics => metrics.map(Load::Ours),
+        }
     }
 
     /// Returns the state of the process.

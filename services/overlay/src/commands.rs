@@ -6,7 +6,7 @@ mod status;
 mod system_test;
 
 use clap::Parser;
-use command::{Check, Commands, Failure, Run, Session};
+use command::{Check, Commands, Failure, Run, Session, Usage};
 
 use crate::PANEL;
 use crate::client::Client;
@@ -35,6 +35,18 @@ enum Overlay {
 }
 
 impl Run for Overlay {
+    const USAGE: Usage = Usage { escaped: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        match self {
+            Self::Forward(forward) => forward.usage(),
+            Self::Status(status) => status.usage(),
+            Self::Check(_) => Usage::REQUEST,
+            Self::Test(test) => test.usage(),
+            Self::Lint(_) | Self::Graph(_) => Usage::LOCAL,
+        }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Forward(forward) => forward.run(session).await,
@@ -47,20 +59,22 @@ impl Run for Overlay {
     }
 }
 
-/// Connects to the process with this name or address, or to the leader.
+/// Connects to the process with this name or address, or to the first leader that accepts.
 async fn connect(session: &Session, name: Option<&str>) -> Result<Client, Failure> {
-    let node = match name {
-        Some(name) => session.node("overlay", name)?,
-        None => session
-            .nodes("overlay-leader")
-            .into_iter()
-            .next()
-            .ok_or_else(|| Failure::new("no leader is running").unreachable())?,
+    let nodes = match name {
+        Some(name) => vec![session.node("overlay", name)?],
+        None => session.nodes("overlay-leader"),
     };
-    let client = Client::connect(session.connector(), &node.address, session.deadline()).await;
-    client.map_err(|error| {
-        Failure::new(format!("{} cannot be reached: {error:#}", node.id))
-            .remedy("`ensemble ps` shows its state")
-            .unreachable()
-    })
+    let mut failure = Failure::new("no leader is running");
+    for node in nodes {
+        match Client::connect(session.connector(), &node.address, session.deadline()).await {
+            Ok(client) => return Ok(client),
+            Err(error) if node.id == node.address => failure = error.into(),
+            Err(error) => {
+                failure = Failure::new(format!("{} cannot be reached: {error:#}", node.id))
+                    .remedy("`ensemble ps` shows its state");
+            }
+        }
+    }
+    Err(failure.unreachable())
 }

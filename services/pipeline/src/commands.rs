@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use chassis::client::AnyNode;
 use clap::Parser;
-use command::{Cell, Check, Colour, Commands, Failure, File, Run, Session, Table};
+use command::{Cell, Certs, Check, Colour, Commands, Failure, File, Run, Session, Table, Usage};
 use num_bigint::BigInt;
 use serde_json::json;
 use tokio::time::timeout;
@@ -60,6 +60,21 @@ enum Pipeline {
 }
 
 impl Run for Pipeline {
+    fn usage(&self) -> Usage {
+        let certs = match self {
+            Self::Receive { tls: true, .. }
+            | Self::Members
+            | Self::Results { .. }
+            | Self::Check(_) => Certs::Always,
+            Self::Receive { at: Some(_), .. } | Self::Assign { at: Some(_), .. } => Certs::Never,
+            Self::Receive { .. } | Self::Assign { .. } => Certs::ToFindNodes,
+        };
+        let endpoints =
+            !matches!(self, Self::Receive { at: Some(_), .. } | Self::Assign { at: Some(_), .. });
+        let until_ctrl_c = matches!(self, Self::Results { follow: true });
+        Usage { endpoints, certs, until_ctrl_c, ..Usage::REQUEST }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let registry = session.client("pipeline-registry", |addresses| {
             AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)

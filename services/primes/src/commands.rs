@@ -1,11 +1,20 @@
 //! `ensemble primes …`, in the terminal, the shell and the console.
 
+use anyhow::Context as _;
+use chassis::channel::is_address;
 use clap::{Parser, Subcommand};
-use command::{Check, Commands, Failure, Run, Session};
+use command::{Certs, Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
 
 use crate::PANEL;
 use crate::client::Client;
+use crate::request::Request;
+
+/// The numbers that the client of the lab sends.
+const LAB_NUMBERS: [&str; 12] = [
+    "15492781", "15492787", "15492803", "15492811", "15492810", "15492833", "15492859", "15502547",
+    "15520301", "15527509", "15522343", "1550784",
+];
 
 /// The commands of the primes server.
 pub static COMMANDS: Commands = Commands::of::<Primes>();
@@ -14,15 +23,13 @@ pub static COMMANDS: Commands = Commands::of::<Primes>();
 #[derive(Debug, Parser)]
 #[command(
     name = "primes",
-    arg_required_else_help = true,
-    subcommand_negates_reqs = true,
     after_help = "Examples:
   ensemble primes 15492781 15492810
-  ensemble primes explain 15492810"
+  ensemble primes explain 15492810
+  ensemble primes"
 )]
 struct Primes {
-    /// Whole numbers of at most 1,000 digits
-    #[arg(required = true)]
+    /// Whole numbers of at most 1,000 digits [default: the twelve numbers of the lab]
     numbers: Vec<String>,
     #[command(subcommand)]
     command: Option<Command>,
@@ -39,20 +46,45 @@ enum Command {
 }
 
 impl Run for Primes {
+    fn usage(&self) -> Usage {
+        // The port for clients has no TLS, so only the search for it uses certificates.
+        let is_check = matches!(self.command, Some(Command::Check(_)));
+        Usage { certs: if is_check { Certs::Always } else { Certs::ToFindNodes }, ..Usage::REQUEST }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let (request, numbers) = match self.command {
+            None if self.numbers.is_empty() => ("", LAB_NUMBERS.map(String::from).into()),
             None => ("", self.numbers),
             Some(Command::Explain { number }) => ("explain ", vec![number]),
             Some(Command::Check(check)) => return check.run(session, &PANEL).await,
         };
+        // Before anything is sent, because a student's server may not survive a malformed number.
+        for number in &numbers {
+            let remedy = if is_address(number) { "name a server with --endpoints" } else { "" };
+            let parsed = Request::parse(&format!("{request}{number}"));
+            parsed.map_err(|reason| Failure::new(reason).remedy(remedy))?;
+        }
         let address = session.other_address("primes", "port").await?;
         let mut client = Client::connect(&address, session.deadline()).await?;
         for number in numbers {
-            let answer = client.ask(&format!("{request}{number}")).await?;
+            let number = number.trim();
+            let answer = client.ask(&format!("{request}{number}")).await;
+            let answer = answer.with_context(|| address.clone())?;
+            // Some servers repeat the number.
+            let answer = answer.strip_prefix(number).unwrap_or(&answer).trim_start();
             if let Some(reason) = answer.strip_prefix("error: ") {
                 return Err(Failure::new(reason));
             }
-            let is_prime = !answer.starts_with("is not");
+            let is_prime = match answer.split(':').next() {
+                Some("is prime" | "is probably prime") => true,
+                Some("is not prime") => false,
+                _ => {
+                    let first = answer.lines().next().unwrap_or_default();
+                    let reason = format!("{address}: {first:?} is no answer of a primes server");
+                    return Err(Failure::new(reason).remedy("check the address"));
+                }
+            };
             let json = json!({ "number": number, "is_prime": is_prime, "answer": answer });
             session.answer(format!("{number} {answer}"), json).await;
         }

@@ -1,6 +1,6 @@
 //! The role `primes-server`.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 
 use anyhow::ensure;
 use chassis::{Chassis, Environment, Role, Services, Settings as _};
@@ -12,7 +12,8 @@ chassis::settings! {
     struct Settings from "PRIMES_" {
         /// The TCP port for clients.
         port: u16 = "5555",
-        /// The port for health, metrics and observers.
+        /// The port for health, metrics and observers. If this is not set and the default is in
+        /// use, any free port is taken, so that several servers can run on one machine.
         side_port: u16 = "50132",
         /// The address or name of this machine that both ports belong to.
         host: String = "127.0.0.1",
@@ -43,8 +44,13 @@ fn address(environment: &Environment, port: fn(&Settings) -> u16) -> anyhow::Res
     chassis::resolve(&format!("{}:{}", settings.host, port(&settings)), "the primes server")
 }
 
-async fn serve(chassis: Chassis) -> anyhow::Result<()> {
+async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
+    let is_chosen =
+        chassis.environment.get("PRIMES_SIDE_PORT").is_some() || chassis.common.listen.is_some();
+    if !is_chosen && TcpListener::bind(chassis.address).is_err() {
+        chassis.address.set_port(0);
+    }
     let address = address(&chassis.environment, |settings| settings.port)?;
     let server = Server::new(settings.port, settings.workers, chassis.shutdown.clone());
     let clients = server.clone();

@@ -7,7 +7,7 @@ use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::wait::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// Longer than anything here takes, even on a busy machine.
@@ -126,4 +126,54 @@ async fn commands_answer_in_the_words_of_the_lab() {
     assert!(shell.fail("seven", 1).await.starts_with("\"seven\" is not a whole number"));
     let checked = shell.succeed("check --during 0.5").await;
     assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+}
+
+#[tokio::test]
+async fn endpoint_is_the_port_for_clients() {
+    let server = Server::start().await;
+    let shell = Shell::at_endpoint(&primes::COMMANDS, &server.address);
+    assert_eq!(shell.succeed("7").await.text, "7 is prime\n");
+    let error = shell.fail("check", 1).await;
+    assert!(error.contains("side port") && !error.contains("h2"), "{error}");
+    let error = Shell::at_endpoint(&primes::COMMANDS, &server.side_address).fail("7", 1).await;
+    assert!(error.starts_with(&server.side_address), "{error}");
+}
+
+#[tokio::test]
+async fn server_of_the_lab_gets_the_twelve_numbers_and_needs_no_newline() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    // It calls odd numbers prime, and closes each connection after twelve answers.
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            for _ in 0..12 {
+                let mut number = [0; 100];
+                let length = stream.read(&mut number).await.expect("a number");
+                let number = String::from_utf8_lossy(&number[..length]);
+                let is_odd = number.trim().parse::<u64>().expect("digits") % 2 == 1;
+                let answer = if is_odd { "is prime" } else { "is not prime" };
+                stream.write_all(answer.as_bytes()).await.expect("sent");
+            }
+        }
+    });
+    let shell = Shell::at_endpoint(&primes::COMMANDS, &address);
+    let text = shell.succeed("").await.text;
+    assert!(text.starts_with("15492781 is prime\n") && text.ends_with("\n1550784 is not prime\n"));
+    assert_eq!(text.lines().count(), 12);
+    shell.fail(&"3 ".repeat(13), 1).await;
+}
+
+#[tokio::test]
+async fn two_servers_need_only_their_ports() {
+    let mut servers = Vec::new();
+    for address in [free_address(), free_address()] {
+        let port = address.rsplit(':').next().expect("a port");
+        let process = Process::start(env!("CARGO_BIN_EXE_primes-server"), [("PRIMES_PORT", port)]);
+        let mut stream = until(&process, async || TcpStream::connect(&address).await.ok()).await;
+        assert_eq!(ask(&mut stream, "7\n").await, "is prime\n");
+        servers.push((process, stream));
+    }
+    for (_, stream) in &mut servers {
+        assert_eq!(ask(stream, "8\n").await, "is not prime\n");
+    }
 }

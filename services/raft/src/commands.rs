@@ -7,8 +7,9 @@ mod status;
 
 use std::fmt::Display;
 
+use chassis::channel::is_address;
 use clap::Parser;
-use command::{Check, Commands, Failure, Run, Session};
+use command::{Check, Commands, Failure, Run, Session, Usage};
 use proto::ensemble::raft::v1 as pb;
 use serde_json::json;
 
@@ -59,7 +60,7 @@ enum Raft {
     },
     /// Disconnect a node from all others and from clients for a while
     ///
-    /// The node must run with CHASSIS_FAULTS=on.
+    /// A node that does not listen on loopback must run with CHASSIS_FAULTS=on.
     #[command(allow_missing_positional = true)]
     Suspend {
         /// The node: its id, its service or HOST:PORT [default: the node that the shell is
@@ -85,13 +86,8 @@ enum Raft {
         /// The key
         key: String,
         /// The value: the rest of the line
-        #[arg(
-            value_name = "VALUE",
-            required = true,
-            trailing_var_arg = true,
-            allow_hyphen_values = true
-        )]
-        words: Vec<String>,
+        #[arg(value_name = "VALUE", required = true)]
+        text: Vec<String>,
     },
     /// Read a key through the connected node
     #[command(hide = true)]
@@ -102,6 +98,29 @@ enum Raft {
 }
 
 impl Run for Raft {
+    const USAGE: Usage = Usage { value: true, escaped: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        let named = matches!(self,
+            Self::Snapshot { node: Some(node) } | Self::Suspend { node: Some(node), .. }
+                if is_address(node));
+        Usage {
+            endpoints: !named,
+            value: matches!(
+                self,
+                Self::Keys(Keys::Get { .. }) | Self::Leader | Self::Getval { .. }
+            ),
+            escaped: matches!(self, Self::Keys(_)),
+            until_ctrl_c: matches!(
+                self,
+                Self::Keys(Keys::Watch { count: None, .. })
+                    | Self::Status { watch: Some(_) }
+                    | Self::Lease(Leases::Keep { once: false, .. })
+            ),
+            ..Usage::REQUEST
+        }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = &session.client("raft", |addresses| {
             let options = Options { deadline: session.deadline(), ..Options::default() };
@@ -141,30 +160,38 @@ impl Run for Raft {
                     leader.as_ref().map(|leader| format!("{} {}", leader.id, leader.address));
                 let text = text.unwrap_or_else(|| "there is no leader".into());
                 session.answer(text, json!({ "leader": leader })).await;
+                succeeded(leader.is_some())?;
             }
-            Self::Setval { key, words } => {
-                let request = pb::SetValRequest { key, value: words.join(" ") };
+            Self::Setval { key, text } => {
+                let request = pb::SetValRequest { key, value: text.join(" ") };
                 let success = client.send_to(&connected(session)?, request).await?.success;
                 let text = if success { "done" } else { "not done" };
                 session.answer(text, json!({ "success": success })).await;
+                succeeded(success)?;
             }
             Self::Getval { key } => {
                 let request = pb::GetValRequest { key };
                 let found = client.send_to(&connected(session)?, request).await?;
                 let value = found.success.then_some(found.value);
                 let answer = json!({ "success": found.success, "value": value });
-                session.answer(value.as_deref().unwrap_or("None"), answer).await;
+                let text = value.as_deref().unwrap_or("None");
+                session.value(format!("{text}\n"), text, answer).await;
+                succeeded(found.success)?;
             }
         }
         Ok(())
     }
 }
 
-/// The node that `connect` or `--endpoints` names. Only such a node has its address as its id.
+/// The node that `connect` or `--endpoints` names.
 fn connected(session: &Session) -> Result<String, Failure> {
-    let node = session.nodes("raft").into_iter().next().filter(|node| node.id == node.address);
     let missing = || Failure::new("not connected").remedy("first: connect HOST:PORT");
-    Ok(node.ok_or_else(missing)?.address)
+    session.endpoint()?.ok_or_else(missing)
+}
+
+/// Ends a command of the original client with exit code 1 if its answer is negative.
+fn succeeded(success: bool) -> Result<(), Failure> {
+    if success { Ok(()) } else { Err(Failure::silent(1)) }
 }
 
 /// Runs a write in a session, so that it takes effect only once, however often it is sent.

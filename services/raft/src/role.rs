@@ -81,7 +81,10 @@ impl Identity {
     fn of(settings: &Settings) -> anyhow::Result<Self> {
         let me = parse_id(&settings.id).context("RAFT_ID")?;
         let founders = match (&settings.members, &settings.config) {
-            (Some(members), _) => Members::parse(members).context("RAFT_MEMBERS")?,
+            (Some(_), Some(_)) => {
+                anyhow::bail!("RAFT_MEMBERS and RAFT_CONFIG both name the founders; set only one")
+            }
+            (Some(members), None) => Members::parse(members).context("RAFT_MEMBERS")?,
             (None, Some(path)) => Members::read(Path::new(path)).context("RAFT_CONFIG")?,
             (None, None) => Members::read(Path::new(CONFIG_FILE)).context(
                 "no members are configured; set RAFT_MEMBERS=1=host:port,2=host:port,… or \
@@ -168,7 +171,11 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let random = StdRng::seed_from_u64(chassis::seed());
     let protocol = Raft::new(config, founders.clone(), records, random);
     let (inbox, receiver) = Inbox::new();
-    let faults_on = chassis.common.faults == Switch::On;
+    // The course's `suspend` needs no setting on loopback, whose clients can remove members anyway.
+    let faults_on = match chassis.environment.get("CHASSIS_FAULTS") {
+        Some(_) => chassis.common.faults == Switch::On,
+        None => chassis.address.ip().is_loopback(),
+    };
     let (service, rejected) = Service::new(
         &chassis,
         inbox.clone(),
@@ -221,6 +228,7 @@ mod tests {
         for (variables, expected) in [
             (&[("RAFT_ID", "3"), members][..], "which are 1, 2"),
             (&[members], "RAFT_ID"),
+            (&[("RAFT_ID", "1"), members, ("RAFT_CONFIG", "config.conf")], "set only one"),
             (&[("RAFT_ID", "1"), ("RAFT_CONFIG", "/nowhere")], "RAFT_CONFIG: /nowhere"),
             (&[("RAFT_ID", "1"), members, ("RAFT_HEARTBEAT_MS", "100")], "at least twice"),
             (&[("RAFT_ID", "1"), members, ("RAFT_ELECTION_MOST_MS", "150")], "more than"),

@@ -1,6 +1,7 @@
 //! The gRPC services of a node, and the execution of the protocol's effects.
 
 mod cluster;
+mod course;
 pub(crate) mod metrics;
 mod peer;
 mod peers;
@@ -120,6 +121,7 @@ impl Service {
                 self.0.has_leader.subscribe(),
             )
             .with(cluster)
+            .with(course::server(self.clone()))
     }
 
     async fn submit(

@@ -6,7 +6,7 @@ mod schedules;
 mod tables;
 
 use clap::{Parser, Subcommand};
-use command::{Check, Commands, Failure, Run, Session};
+use command::{Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
 
 use self::options::{FilterOptions, SpecOptions};
@@ -119,6 +119,13 @@ enum Schedule {
 }
 
 impl Run for Tasks {
+    const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        let value = matches!(self, Self::Run(_) | Self::Submit(_) | Self::Output { .. });
+        Usage { value, ..Usage::REQUEST }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = session.client("task-master", |addresses| {
             let token = TokenSource::from_settings(|name| session.setting(name)).read()?;

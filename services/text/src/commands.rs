@@ -2,7 +2,8 @@
 
 use chassis::client::AnyNode;
 use clap::Parser;
-use command::{Check, Commands, Failure, Run, Session};
+use command::bytes::shown;
+use command::{Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
 
 use crate::PANEL;
@@ -27,7 +28,7 @@ enum Text {
         #[arg(required = true)]
         text: Vec<String>,
     },
-    /// Split a text
+    /// Split a text, and print the number of parts and the parts
     Split {
         /// Split here instead of at white space
         #[arg(long, short, default_value = "", hide_default_value = true)]
@@ -46,6 +47,12 @@ enum Text {
 }
 
 impl Run for Text {
+    const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        Usage { value: matches!(self, Self::Reverse { .. }), ..Usage::REQUEST }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = session.client("text", |addresses| {
             AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)
@@ -53,11 +60,14 @@ impl Run for Text {
         match self {
             Self::Reverse { text } => {
                 let text = client.reverse(&text.join(" ")).await?;
-                session.answer(&text, json!({ "text": text })).await;
+                session.value(format!("{text}\n"), &text, json!({ "text": text })).await;
             }
             Self::Split { delimiter, text } => {
                 let parts = client.split(&text.join(" "), &delimiter).await?;
-                session.answer(parts.join("\n"), json!({ "parts": parts })).await;
+                let line = |part: &String| format!("\nparts: \"{}\"", shown(part.as_bytes()));
+                let (number, lines) = (parts.len(), parts.iter().map(line).collect::<String>());
+                let json = json!({ "number": number, "parts": parts });
+                session.answer(format!("number: {number}{lines}"), json).await;
             }
             Self::Isprime { numbers } => {
                 let answers = client.are_prime(&numbers).await?;

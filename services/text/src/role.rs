@@ -7,7 +7,7 @@ use crate::service::Service;
 chassis::settings! {
     /// The settings of a text server.
     struct Settings from "TEXT_" {
-        /// The address to listen on, `host:port`.
+        /// The address to listen on, `host:port`, or only a port of 127.0.0.1.
         address: String = "127.0.0.1:5555",
         /// The name of this node in the console.
         id: String = "1",
@@ -22,7 +22,10 @@ pub static SERVER: Role = Role {
     arguments: &["TEXT_ADDRESS"],
     address: |environment| {
         let settings: Settings = environment.read()?;
-        chassis::resolve(&settings.address, "the text server")
+        match settings.address.parse::<u16>() {
+            Ok(port) => Ok(([127, 0, 0, 1], port).into()),
+            Err(_) => chassis::resolve(&settings.address, "the text server"),
+        }
     },
     other_addresses: |_| Ok(Vec::new()),
     start: |chassis| Box::pin(serve(chassis)),

@@ -1,21 +1,30 @@
 //! Real servers on loopback, used by our client and by the clients of the original lab.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use chassis::channel::Connector;
 use chassis::client::{AnyNode, CallError};
 use proto::documents as lab;
 use proto::documents::isprime_client::IsprimeClient;
+use proto::documents::isprime_server::{Isprime, IsprimeServer};
 use proto::documents::reverse_client::ReverseClient;
+use proto::documents::reverse_server::{Reverse, ReverseServer};
 use proto::documents::split_client::SplitClient;
+use proto::documents::split_server::{Split, SplitServer};
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
+use testing::server::Server;
 use text::TEXT_LIMIT;
 use text::client::Client;
-use tonic::Code;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The output for the parts `a`, an empty one, and `b`.
+const PARTS: &str = "number: 3\nparts: \"a\"\nparts: \"\"\nparts: \"b\"\n";
 
 fn start(address: &str) -> Process {
     Process::start(env!("CARGO_BIN_EXE_text-server"), [("TEXT_ADDRESS", address)])
@@ -75,11 +84,74 @@ async fn clients_of_the_lab_are_served() {
 #[tokio::test]
 async fn commands_answer_in_the_words_of_the_lab() {
     let address = free_address();
-    let _server = start(&address);
+    // The lab's server has a port as its argument.
+    let _server = start(address.rsplit(':').next().expect("a port"));
     let shell = Shell::new(&text::COMMANDS, &[address]);
     assert_eq!(shell.succeed("reverse some text").await.text, "txet emos\n");
-    assert_eq!(shell.succeed("split -d , a,,b").await.text, "a\n\nb\n");
+    assert_eq!(shell.succeed("reverse -5 degrees").await.text, "seerged 5-\n");
+    assert_eq!(shell.succeed("split -d , a,,b").await.text, PARTS);
     assert_eq!(shell.succeed("isprime 2 10").await.text, "2 is prime\n10 is not prime\n");
     let checked = shell.succeed("check --during 0.5").await;
     assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+}
+
+/// A student's server. It has only the lab's services, and answers only two numbers of a stream.
+struct Student;
+
+#[tonic::async_trait]
+impl Reverse for Student {
+    async fn reverse(
+        &self,
+        request: Request<lab::ReverseText>,
+    ) -> Result<Response<lab::ReversedText>, Status> {
+        let message = request.get_ref().text.chars().rev().collect();
+        Ok(Response::new(lab::ReversedText { message }))
+    }
+}
+
+#[tonic::async_trait]
+impl Split for Student {
+    async fn split(
+        &self,
+        request: Request<lab::SplitText>,
+    ) -> Result<Response<lab::SplitParts>, Status> {
+        let lab::SplitText { text, delim } = request.get_ref();
+        let parts = text.split(delim).map(String::from).collect::<Vec<_>>();
+        Ok(Response::new(lab::SplitParts { number: parts.len() as i32, parts }))
+    }
+}
+
+#[tonic::async_trait]
+impl Isprime for Student {
+    type isprimeStream = Pin<Box<dyn Stream<Item = Result<lab::PrimeAnswer, Status>> + Send>>;
+
+    async fn isprime(
+        &self,
+        request: Request<Streaming<lab::PrimeNumber>>,
+    ) -> Result<Response<Self::isprimeStream>, Status> {
+        let answers = request.into_inner().take(2).map(|request| {
+            let number = request?.num;
+            let is = if (2..number).any(|factor| number % factor == 0) { "is not" } else { "is" };
+            Ok(lab::PrimeAnswer { text: format!("{number} {is} prime") })
+        });
+        Ok(Response::new(Box::pin(answers)))
+    }
+}
+
+#[tokio::test]
+async fn commands_fall_back_to_the_services_of_the_lab() {
+    let mut server = Server::bind().await;
+    let services = tonic::transport::Server::builder()
+        .add_service(ReverseServer::new(Student))
+        .add_service(SplitServer::new(Student))
+        .add_service(IsprimeServer::new(Student));
+    server.serve(services).await;
+    let shell = Shell::at_endpoint(&text::COMMANDS, &server.address());
+    assert_eq!(shell.succeed("reverse some text").await.text, "txet emos\n");
+    assert_eq!(shell.succeed("split -d , a,,b").await.text, PARTS);
+    assert_eq!(shell.succeed("split a b").await.json[0]["number"], 2);
+    assert_eq!(shell.succeed("isprime 2 10").await.text, "2 is prime\n10 is not prime\n");
+    assert_eq!(shell.fail("isprime 2 3 5", 1).await, "the server sent 2 answers to 3 numbers");
+    assert!(shell.fail("isprime 4294967303", 1).await.ends_with("end at 2147483647"));
+    assert!(shell.fail("check", 1).await.contains("another kind of server"));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use command::bytes::shown;
-use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table};
+use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage};
 use serde_json::{Value, json};
 
 use crate::PANEL;
@@ -60,6 +60,15 @@ struct Lock {
 }
 
 impl Run for TokenRing {
+    const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        let Self::Lock(lock) = self else { return Usage::REQUEST };
+        // A program prints its own output.
+        let answers = lock.command.is_empty();
+        Usage { json: answers, value: answers, ..Usage::REQUEST }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = session.client("tokenring", |addresses| {
             Client::new(session.connector().clone(), addresses, session.deadline())

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use chassis::channel::is_address;
 use clap::Parser;
 use command::bytes::shown;
-use command::{Check, Commands, Failure, Run, Secret, Session, Table};
+use command::{Certs, Check, Commands, Failure, Run, Secret, Session, Table, Usage};
 use serde_json::json;
 use tokio::sync::mpsc;
 use transfer_protocol::View;
@@ -89,6 +89,21 @@ struct Options {
 }
 
 impl Run for Transfer {
+    fn usage(&self) -> Usage {
+        let has_address = match self {
+            Self::Put { files, .. } => {
+                files.last().is_some_and(|last| !last.exists() && split(last).is_some())
+            }
+            Self::Get { names, .. } => names.iter().all(|name| split(Path::new(name)).is_some()),
+            Self::List { place, .. } => {
+                place.as_ref().is_some_and(|place| split(Path::new(place)).is_some())
+            }
+            Self::Check(_) => return Usage::REQUEST,
+        };
+        let certs = if has_address { Certs::Never } else { Certs::ToFindNodes };
+        Usage { endpoints: !has_address, certs, ..Usage::REQUEST }
+    }
+
     async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Put { files, options } => put(session, files, &options).await,

@@ -1,8 +1,10 @@
 //! `ensemble SYSTEM check`: observes the nodes for a while and checks the guarantees.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
+use chassis::channel::describe;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -50,17 +52,23 @@ impl Check {
         let mut checker = Checker::new((panel.checks)());
         let (sender, mut reports) = mpsc::channel(QUEUE_LIMIT);
         let mut watching = tokio::task::JoinSet::new();
+        // Why each address has reported nothing so far.
+        let mut unobserved = BTreeMap::new();
         for node in session.nodes(panel.system) {
+            unobserved.insert(node.address.clone(), "no report in time".to_owned());
             let (connector, sender) = (session.connector().clone(), sender.clone());
             watching.spawn(async move {
-                // A node that cannot be observed is not judged.
-                let _ = watch(&connector, panel.system, &node.address, &sender).await;
+                let ended = watch(&connector, panel.system, &node.address, &sender).await;
+                (node.address, ended)
             });
         }
         drop(sender);
         let mut seen = 0;
         while let Ok(Some(report)) = tokio::time::timeout_at(end, reports.recv()).await {
-            let Report { key, started, shown: Shown::View(view) } = &report else { continue };
+            let Report { key, address, started, shown: Shown::View(view) } = &report else {
+                continue;
+            };
+            unobserved.remove(address);
             if seen == 0 {
                 end = Instant::now() + during;
             }
@@ -72,8 +80,21 @@ impl Check {
             checker.observe(now(), &node);
             checker.tick(now());
         }
+        while let Some(Ok((address, ended))) = watching.try_join_next() {
+            if let (Some(problem), Err(error)) = (unobserved.get_mut(&address), ended) {
+                *problem = describe(&error).replace(&format!("{address}: "), "");
+            }
+        }
+        let mut problems = unobserved.iter().map(|(address, why)| format!("{address}: {why}"));
         if seen == 0 {
-            return Err(Failure::new("no node reports its state").unreachable());
+            let problem = problems.next().unwrap_or_else(|| "none is known".to_owned());
+            let remedy = "`check` observes Ensemble's own processes at the address that `ensemble \
+                          ps` shows, which is the side port if the clients do not use gRPC";
+            let failure = Failure::new(format!("no node reports its state: {problem}"));
+            return Err(failure.remedy(remedy).unreachable());
+        }
+        for problem in problems {
+            session.progress(format!("not checked: {problem}")).await;
         }
         report(session, &checker.all()).await
     }

@@ -13,11 +13,12 @@ mod panel;
 mod program;
 mod session;
 mod table;
+mod usage;
 pub mod watch;
 
 use std::sync::Arc;
 
-use clap::{ArgMatches, Command, Parser};
+use clap::{Arg, ArgMatches, Command, Parser};
 
 pub use self::check::{Check, VIOLATED, report};
 pub use self::output::{Answer, Execution, Failure, Output, Place};
@@ -25,9 +26,18 @@ pub use self::panel::Panel;
 pub use self::program::Program;
 pub use self::session::{Cache, File, Frontend, Node, Secret, Session, has_role, is_of_system};
 pub use self::table::{Cell, Colour, Table, paint, strip};
+pub use self::usage::{Certs, Usage};
 
 /// A parsed command that can be run.
 pub trait Run: Parser + Send + 'static {
+    /// The shared options that at least one command uses. The shell accepts these.
+    const USAGE: Usage = Usage::REQUEST;
+
+    /// The shared options that this command uses.
+    fn usage(&self) -> Usage {
+        Self::USAGE
+    }
+
     /// Runs the command. The future is dropped when the caller cancels or disconnects.
     fn run(self, session: &Session) -> impl Future<Output = Result<(), Failure>> + Send;
 }
@@ -36,6 +46,8 @@ pub trait Run: Parser + Send + 'static {
 #[derive(Debug)]
 pub struct Commands {
     definition: fn() -> Command,
+    shell_usage: Usage,
+    usage: fn(&ArgMatches) -> Result<Usage, clap::Error>,
     start: fn(&ArgMatches, Arc<dyn Frontend>) -> Result<Execution, clap::Error>,
 }
 
@@ -47,12 +59,27 @@ impl Commands {
             let work = |session| async move { command.run(&session).await };
             Ok(Execution::new(frontend, work))
         };
-        Self { definition: T::command, start }
+        let usage = |arguments: &ArgMatches| Ok(T::from_arg_matches(arguments)?.usage());
+        Self { definition: T::command, shell_usage: T::USAGE, usage, start }
     }
 
     /// The clap definition: it parses arguments, prints help, and describes the web form.
     pub fn definition(&self) -> Command {
-        (self.definition)()
+        allow_negative_numbers((self.definition)())
+    }
+
+    /// The shared options that at least one command uses.
+    pub fn shell_usage(&self) -> Usage {
+        self.shell_usage
+    }
+
+    /// The shared options of the command that `arguments` select.
+    ///
+    /// # Errors
+    ///
+    /// The arguments contradict each other.
+    pub fn usage(&self, arguments: &ArgMatches) -> Result<Usage, clap::Error> {
+        (self.usage)(arguments)
     }
 
     /// The command lines under "Examples" in the help.
@@ -74,4 +101,13 @@ impl Commands {
     ) -> Result<Execution, clap::Error> {
         (self.start)(arguments, frontend)
     }
+}
+
+/// Makes `-5` an argument of every command instead of an unknown option: `reverse -5 degrees`.
+fn allow_negative_numbers(command: Command) -> Command {
+    let allow = |argument: Arg| match argument.is_positional() {
+        true => argument.allow_negative_numbers(true),
+        false => argument,
+    };
+    command.mut_args(allow).mut_subcommands(allow_negative_numbers)
 }

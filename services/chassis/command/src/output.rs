@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
+use chassis::channel::describe;
 use chassis::client::CallError;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -110,7 +111,7 @@ impl<E: Into<anyhow::Error>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error = error.into();
         let unreachable = matches!(error.downcast_ref(), Some(CallError::Unreachable(_)));
-        Self { unreachable, ..Self::new(format!("{error:#}")) }
+        Self { unreachable, ..Self::new(describe(&error)) }
     }
 }
 

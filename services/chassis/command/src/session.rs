@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::channel::{Connector, is_address};
+use chassis::channel::{Connector, describe, is_address};
 use chassis::client::CallError;
 use chassis::platform::{StopSignal, StopSignals};
 use serde::Serialize;
@@ -54,6 +54,12 @@ pub trait Frontend: Send + Sync + 'static {
     /// The processes of a role: those that the user named, those that are running, or those that
     /// the topology would start. See [`has_role`].
     fn nodes(&self, role: &str) -> Vec<Node>;
+
+    /// The addresses that the user named with `--endpoints` or `connect`. Clients use them as they
+    /// are, so they may belong to servers that are not ours.
+    fn endpoints(&self) -> &[String] {
+        &[]
+    }
 
     /// Makes connections, with the certificates that the nodes expect.
     fn connector(&self) -> &Connector;
@@ -234,16 +240,35 @@ impl Session {
             .remedy(format!("use HOST:PORT or one of {ids}")))
     }
 
-    /// The address of a port that does not speak gRPC, on the first process of a role that answers.
-    /// The process shows the port in this field of its view.
+    /// The address that the user named, if any, for a command that uses one server.
+    ///
+    /// # Errors
+    ///
+    /// The user named several.
+    pub fn endpoint(&self) -> Result<Option<String>, Failure> {
+        match self.frontend.endpoints() {
+            [] => Ok(None),
+            [address] => Ok(Some(address.clone())),
+            several => Err(Failure::new(format!("--endpoints {}", several.join(",")))
+                .remedy("this command uses one server, so give one address")
+                .code(2)),
+        }
+    }
+
+    /// The address of a port that does not speak gRPC: the one that the user named, or else that of
+    /// the first process of a role that answers. The process shows the port in this field of its
+    /// view.
     pub async fn other_address(&self, role: &str, field: &str) -> Result<String, Failure> {
+        if let Some(address) = self.endpoint()? {
+            return Ok(address);
+        }
         let mut problem = format!("no process of {role} is known");
         for node in self.nodes(role) {
             let host = node.address.rsplit_once(':').map_or("", |(host, _)| host);
             match view(self.connector().clone(), node.address.clone(), self.deadline()).await {
                 Ok(view) if view[field].is_u64() => return Ok(format!("{host}:{}", view[field])),
                 Ok(_) => problem = format!("{} shows no {field}", node.address),
-                Err(error) => problem = format!("{error:#}"),
+                Err(error) => problem = describe(&error),
             }
         }
         Err(CallError::Unreachable(problem).into())

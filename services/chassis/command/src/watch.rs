@@ -21,6 +21,8 @@ const VIEW_INTERVAL_MS: u32 = 50;
 pub struct Report {
     /// The system and the name of the node, such as `raft/1`.
     pub key: String,
+    /// The address at which it is watched.
+    pub address: String,
     /// When its process started, in milliseconds since 1970.
     pub started: u64,
     /// Its state or an event.
@@ -62,7 +64,7 @@ pub async fn watch(
         };
         let key = format!("{system}/{}", response.node);
         let started = now().saturating_sub(response.since_start_us / 1_000);
-        reports.send(Report { key, started, shown }).await?;
+        reports.send(Report { key, address: address.to_owned(), started, shown }).await?;
     }
     Ok(())
 }

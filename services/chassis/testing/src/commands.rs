@@ -33,6 +33,7 @@ pub struct Answers {
 
 struct Nodes {
     nodes: Vec<Node>,
+    endpoints: Vec<String>,
     deadline: Duration,
     connector: Connector,
     cache: Cache,
@@ -52,13 +53,17 @@ impl Nodes {
         };
         let nodes = (1..).zip(addresses).map(node).collect();
         let (connector, cache) = (Connector::new(None), Cache::default());
-        Self { nodes, deadline, connector, cache, input: Mutex::default() }
+        Self { nodes, endpoints: Vec::new(), deadline, connector, cache, input: Mutex::default() }
     }
 }
 
 impl Frontend for Nodes {
     fn nodes(&self, _role: &str) -> Vec<Node> {
         self.nodes.clone()
+    }
+
+    fn endpoints(&self) -> &[String] {
+        &self.endpoints
     }
 
     fn connector(&self) -> &Connector {
@@ -102,6 +107,13 @@ impl Shell {
     /// The commands, for the nodes at these addresses. Their ids are 1, 2 and so on.
     pub fn new(commands: &'static Commands, addresses: &[String]) -> Self {
         Self { commands, nodes: Arc::new(Nodes::new(addresses, DEADLINE)) }
+    }
+
+    /// The commands, as with `--endpoints ADDRESS`.
+    pub fn at_endpoint(commands: &'static Commands, address: &str) -> Self {
+        let endpoints = vec![address.to_owned()];
+        let nodes = Nodes::new(&endpoints, DEADLINE);
+        Self { commands, nodes: Arc::new(Nodes { endpoints, ..nodes }) }
     }
 
     /// What the next command that reads input finds there.

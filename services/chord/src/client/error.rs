@@ -58,12 +58,11 @@ impl Error {
             }
             Code::ResourceExhausted => Self::Full(text()),
             Code::InvalidArgument => Self::Invalid(text()),
-            // gRPC returns this status without a message when the server does not have the service.
-            Code::Unimplemented if status.message().is_empty() => {
-                Self::Refused("the node does not provide this service".into())
-            }
-            Code::Unimplemented
-            | Code::NotFound
+            Code::Unimplemented => Self::Refused(format!(
+                "{address} does not have this service: only Ensemble's nodes have keys, and only \
+                 its registry lists nodes; `get_info` at a registry shows their addresses"
+            )),
+            Code::NotFound
             | Code::AlreadyExists
             | Code::FailedPrecondition
             | Code::PermissionDenied

@@ -22,7 +22,7 @@ pub(super) struct Save {
     /// The key, 1 to 4,096 bytes
     key: String,
     /// The value, at most 1 MiB; words are joined by a space, and `-` reads standard input
-    #[arg(required_unless_present = "file", allow_negative_numbers = true)]
+    #[arg(required_unless_present = "file")]
     text: Vec<String>,
     /// The file that contains the value
     #[arg(long, conflicts_with = "text")]
@@ -46,7 +46,7 @@ pub(super) struct Find {
     key: String,
     /// Also show the nodes that the lookup asked
     #[arg(long)]
-    path: bool,
+    pub(super) path: bool,
 }
 
 /// Remove a key; exit with 3 if it does not exist
@@ -73,7 +73,7 @@ pub(super) struct Locate {
     id: Option<u64>,
     /// The key, instead of an id
     #[arg(long, conflicts_with = "id")]
-    key: Option<String>,
+    pub(super) key: Option<String>,
     /// Also show the nodes that the lookup asked
     #[arg(long)]
     path: bool,

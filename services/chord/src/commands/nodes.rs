@@ -25,7 +25,7 @@ pub(super) struct Info {}
   ensemble chord fingers 127.0.0.1:50081 --json")]
 pub(super) struct Fingers {
     /// The node: its id, its service or HOST:PORT
-    node: String,
+    pub(super) node: String,
 }
 
 /// Make a node hand its keys to its successor, leave the ring and exit
@@ -38,7 +38,7 @@ pub(super) struct Fingers {
   ensemble chord quit chord-4")]
 pub(super) struct Quit {
     /// The node: its id, its service or HOST:PORT
-    node: String,
+    pub(super) node: String,
 }
 
 impl Info {
@@ -111,6 +111,8 @@ impl Quit {
 
 /// Answers as the original client does for the registry or node that it is connected to.
 pub(super) async fn get_info(ring: &Ring<'_>) -> Result<(), Failure> {
+    // It describes one process, so further addresses would be ignored.
+    ring.session.endpoint()?;
     let Some(registry) = ring.registry()? else {
         return Err(Failure::new("no registry is known").remedy("connect HOST:PORT"));
     };

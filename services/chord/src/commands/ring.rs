@@ -25,9 +25,9 @@ const SHORT_BITS: u32 = 20;
 KEYS are those that a node is responsible for, COPIES the replicas of keys of other nodes, and
 COUNTED the number of nodes on the ring at its last count.")]
 pub(super) struct Arguments {
-    /// The width of the drawing: 60 to 200
-    #[arg(long, value_name = "NUMBER", default_value_t = 80)]
-    columns: usize,
+    /// The width of the drawing, at most 200; below 60 there is only the table [default: 80]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(..=200))]
+    pub(super) columns: Option<u8>,
 }
 
 impl Arguments {
@@ -40,7 +40,7 @@ impl Arguments {
             }
         });
         let json: Vec<_> = json.collect();
-        let mut text = drawing(&survey, self.columns).unwrap_or_default();
+        let mut text = drawing(&survey, self.columns.map_or(80, usize::from)).unwrap_or_default();
         text += &table(&survey).to_string();
         match &survey.registry {
             Some((address, Ok(nodes))) => {

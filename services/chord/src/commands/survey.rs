@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use super::{Ring, explained};
 use crate::client::{Error, NodeState};
 
-/// How long a node may take to show its state.
+/// How long a node may take to show its state, without `--timeout`.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The most nodes that are asked at once.
 const CONCURRENCY: usize = 32;
@@ -147,5 +147,5 @@ impl Crawl {
 }
 
 fn deadline(ring: &Ring<'_>) -> Duration {
-    ring.session.deadline().min(PATIENCE)
+    ring.session.timeout().unwrap_or(ring.session.deadline().min(PATIENCE))
 }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::Events;
+use chassis::{Events, Services};
 use chord_protocol::{Circle, Id};
 use opentelemetry::metrics::Meter;
 use proto::ensemble::chord::v1 as pb;
@@ -12,8 +12,8 @@ use proto::ensemble::chord::v1::registry_service_server::{RegistryService, Regis
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use super::locked;
 use super::refusal::status_with_reason;
+use super::{course, locked};
 use crate::directory::{Directory, RegistrationError};
 use crate::wire;
 
@@ -47,8 +47,10 @@ impl Registry {
         Self(shared)
     }
 
-    pub(crate) fn server(&self) -> RegistryServiceServer<Self> {
-        RegistryServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT)
+    pub(crate) fn services(&self, services: Services) -> Services {
+        services
+            .with(RegistryServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT))
+            .with(course::Process::Registry(self.clone()).server())
     }
 
     /// Removes nodes with expired leases. Runs until the process ends.

@@ -3,6 +3,8 @@
 use std::process::Command;
 
 use chassis::channel::Connector;
+use proto::documents::chord_services_client::ChordServicesClient;
+use proto::documents::{ChordEntry, ChordKey, ChordQuery};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
 use testing::bench::process::Process;
@@ -76,4 +78,29 @@ async fn processes_accept_the_documents_arguments() {
         log.lines().any(|line| line == LINES[0]).then_some(()).ok_or(log)
     })
     .await;
+}
+
+#[tokio::test]
+async fn client_of_the_course_is_served() {
+    let ring = Ring::of(5, 2).await;
+    let connect = async |address: &str| {
+        ChordServicesClient::new(Connector::new(None).connect(address, PATIENCE).await.unwrap())
+    };
+    let pairs = [(24, 1), (26, 2)].map(|(id, at)| format!("({id}, {})", ring.addresses[&at]));
+    let mut registry = connect(&ring.registry.as_ref().unwrap().0).await;
+    let kind = registry.connection_type(ChordQuery {}).await.unwrap().into_inner();
+    assert_eq!(kind.r#type, "Registry");
+    assert_eq!(registry.get_chord_info(ChordQuery {}).await.unwrap().into_inner().info, pairs);
+
+    let mut node = connect(&ring.addresses[&1]).await;
+    let fingers = node.get_finger_table(ChordQuery {}).await.unwrap().into_inner();
+    assert_eq!((fingers.id, &fingers.finger_table[0]), (24, &pairs[1]));
+    let key = || ChordKey { key: "Moscow".into() };
+    let saved = node.save(ChordEntry { key: key().key, text: "x".into() }).await.unwrap();
+    assert_eq!((saved.get_ref().state, &*saved.get_ref().message), (true, "26"));
+    let found = node.find(key()).await.unwrap().into_inner();
+    assert_eq!(found.message, "True, Moscow is saved in node 26");
+    assert!(node.remove(key()).await.unwrap().into_inner().state);
+    let removed = node.remove(key()).await.unwrap().into_inner();
+    assert_eq!((removed.state, &*removed.message), (false, "Moscow does not exist in node 26"));
 }

@@ -2,7 +2,9 @@
 
 mod shell;
 pub(crate) mod terminal;
+mod words;
 
+use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -15,6 +17,8 @@ use super::Context;
 
 /// The name of the additional command of each system.
 const SHELL: &str = "shell";
+/// The exit code of Unix tools whose reader has left before their work was done, as after `| head`.
+const BROKEN_PIPE: u8 = 141;
 
 #[derive(Clone, Debug)]
 pub(crate) struct System {
@@ -26,14 +30,30 @@ impl System {
     pub(crate) async fn run(&self, context: &Context) -> Result<ExitCode> {
         let options = Options::from_arg_matches(&self.arguments)?;
         let definition = self.commands.definition();
-        let terminal = Terminal::new(&options, definition.get_name(), context)?;
-        if self.arguments.subcommand_name() == Some(SHELL) {
-            return shell::run(self.commands, terminal, &options).await;
+        let is_shell = self.arguments.subcommand_name() == Some(SHELL);
+        let usage = match is_shell {
+            true => self.commands.shell_usage(),
+            false => self.commands.usage(&self.arguments)?,
+        };
+        if let Some((option, reason)) = options.ignored(usage) {
+            eprintln!("ensemble: {option} has no effect, because this command {reason}; remove it");
+            return Ok(ExitCode::from(2));
         }
-        let terminal = Arc::new(terminal);
-        let started = self.commands.start(&self.arguments, terminal.clone());
-        let code = options.output(false).print(started, &terminal).await?;
-        Ok(ExitCode::from(code))
+        let terminal = Terminal::new(&options, definition.get_name(), context)?;
+        let code = match is_shell {
+            true => shell::run(self.commands, terminal, &options).await,
+            false => {
+                let terminal = Arc::new(terminal);
+                options.output(false).run(self.commands, &self.arguments, &terminal).await
+            }
+        };
+        match code {
+            Ok(code) => Ok(ExitCode::from(code)),
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                Ok(ExitCode::from(if usage.until_ctrl_c { 0 } else { BROKEN_PIPE }))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
@@ -48,9 +68,14 @@ fn extended(commands: &Commands) -> Command {
         .long_about(
             "Run commands from standard input, one per line, until `exit`\n\nThe lines are the \
              commands of this system without `ensemble` and its name. `connect HOST:PORT` sends \
-             the following ones to that node. Exits with 1 if a command failed.",
+             the following ones to that node. A text is the rest of its line, with its quotes and \
+             dashes. Exits with 1 if a command failed.",
         );
-    Options::augment_args(commands.definition()).subcommand(shell)
+    let usage = commands.shell_usage();
+    Options::augment_args(commands.definition())
+        .mut_arg("value", |option| option.hide(!usage.value))
+        .mut_arg("escaped", |option| option.hide(!usage.escaped))
+        .subcommand(shell)
 }
 
 impl FromArgMatches for System {

@@ -1,8 +1,13 @@
 //! Commands that need no running services.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::process::Stdio;
 
-use crate::site::Site;
+use rustix::process::Signal;
+
+use crate::site::{Site, send};
 
 #[test]
 fn interpolation_error_names_file_service_and_field() {
@@ -87,4 +92,45 @@ fn help_of_every_command_has_examples() {
         assert!(help.contains("Examples:\n  "), "{command}: {help}");
         assert!(help.contains(&format!("ensemble {command}")), "{command}: {help}");
     }
+}
+
+#[test]
+fn option_that_a_command_ignores_is_an_error() {
+    let site = Site::new();
+    for (line, option) in [
+        ("raft put k v --value", "--value"),
+        ("chord find k --path --value", "--value"),
+        ("chord ring --registry a:1 --endpoints b:1", "--endpoints"),
+        ("overlay lint --timeout 3", "--timeout"),
+        ("overlay forward --at a:1 --endpoints b:1 x", "--endpoints"),
+        ("text reverse --escaped x", "--escaped"),
+        ("primes shell --escaped", "--escaped"),
+        ("primes --endpoints a:1 --certs here 7", "--certs"),
+        ("tokenring --json lock -- true", "--json"),
+    ] {
+        let error = site.fail(&line.split(' ').collect::<Vec<_>>(), 2);
+        assert!(error.contains(&format!("{option} has no effect")), "{line}: {error}");
+    }
+    assert!(site.fail(&["primes", "--endpoints", "a:1,b:1"], 2).contains("give one address"));
+}
+
+#[test]
+fn output_that_is_cut_short_is_no_success() {
+    let site = Site::new();
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let status = site.command(&["overlay", "graph"]).stdout(writer).status().expect("started");
+    assert_eq!(status.code(), Some(141));
+
+    // The server answers the first of two numbers, and Ctrl-C ends the wait for the second.
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let mut command = site.command(&["primes", "--endpoints", &address, "--timeout=600", "7", "8"]);
+    let mut client = command.stdout(Stdio::piped()).spawn().expect("started");
+    let (mut server, _) = listener.accept().expect("a client");
+    server.write_all(b"is prime\n").expect("sent");
+    let mut answers = BufReader::new(client.stdout.take().expect("piped")).lines();
+    assert_eq!(answers.next().expect("a line").expect("text"), "7 is prime");
+    send(client.id(), Signal::INT);
+    assert_eq!(client.wait().expect("it ends").code(), Some(130));
 }

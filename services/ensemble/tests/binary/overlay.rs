@@ -138,6 +138,10 @@ fn configuration_files_are_checked_and_drawn() {
     let (file, _) = catalog::FILES[0];
     assert!(site.succeed(&["overlay", "lint", file]).contains("6 processes, no problem"));
     assert!(site.succeed(&["overlay", "graph", file]).starts_with("<svg "));
+    site.write("mine.svg", "mine");
+    assert!(site.fail(&["overlay", "graph", "--out", "mine.svg"], 1).contains("--force"));
+    assert_eq!(fs::read_to_string(site.path().join("mine.svg")).expect("readable"), "mine");
+    site.succeed(&["overlay", "graph", "--out", "mine.svg", "--force"]);
     let text = fs::read_to_string(site.path().join(file)).expect("readable");
     site.write("broken.json", &text.replace("[\"E\"]", "[]"));
     let output = site.run(&["overlay", "lint", "broken.json"]);

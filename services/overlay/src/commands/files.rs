@@ -1,8 +1,9 @@
 //! `ensemble overlay lint` and `graph`: work on a configuration file.
 
+use std::fs;
+use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 
-use anyhow::Context as _;
 use clap::Args;
 use command::{Failure, Session};
 use serde_json::json;
@@ -29,6 +30,9 @@ pub(super) struct Graph {
     /// Where to write the picture [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Replace that file if it exists
+    #[arg(long, requires = "out")]
+    force: bool,
 }
 
 impl Lint {
@@ -47,11 +51,18 @@ impl Lint {
 impl Graph {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let svg = graph(&Config::read(self.file.as_deref())?);
-        match &self.out {
-            Some(path) => std::fs::write(path, svg)
-                .with_context(|| format!("cannot write {}", path.display()))?,
-            None => session.answer(svg.trim_end(), json!({ "svg": svg })).await,
-        }
+        let Some(path) = &self.out else {
+            session.answer(svg.trim_end(), json!({ "svg": svg })).await;
+            return Ok(());
+        };
+        let file = if self.force { fs::File::create(path) } else { fs::File::create_new(path) };
+        let name = path.display().to_string();
+        file.and_then(|mut file| file.write_all(svg.as_bytes())).map_err(|error| {
+            let exists = error.kind() == ErrorKind::AlreadyExists;
+            let remedy = if exists { "replace it with --force" } else { "" };
+            Failure::new(format!("cannot write {name}: {error}")).remedy(remedy)
+        })?;
+        session.data(json!({ "file": name })).await;
         Ok(())
     }
 }

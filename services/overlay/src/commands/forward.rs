@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{Args, ValueEnum};
-use command::{Failure, File, Session};
+use command::{Failure, File, Session, Usage};
 use serde::Serialize;
 use serde_json::json;
 
@@ -56,6 +56,11 @@ enum Operation {
 }
 
 impl Forward {
+    pub(super) fn usage(&self) -> Usage {
+        let escaped = self.text.as_ref().is_some_and(|text| text != "-");
+        Usage { endpoints: self.at.is_none(), escaped, ..Usage::REQUEST }
+    }
+
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let payload = self.payload(session).await?;
         let team = match self.team {
@@ -72,7 +77,10 @@ impl Forward {
         let answer = client.forward(payload, operation, team, session.deadline()).await;
         let answer = answer.map_err(|refusal| match refusal {
             Refusal::Expired => Failure::from(refusal).remedy("allow more time with --timeout"),
-            Refusal::Exhausted(_) | Refusal::Invalid(_) | Refusal::Failed(_) => refusal.into(),
+            Refusal::Exhausted(_)
+            | Refusal::Invalid(_)
+            | Refusal::Failed(_)
+            | Refusal::Unsupported(_) => refusal.into(),
         })?;
         // Scripts must not mistake a partial result for a complete one.
         let mark = if answer.complete { "" } else { "incomplete: " };

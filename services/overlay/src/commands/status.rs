@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use command::{Cell, Colour, Failure, Node, Session, Table};
+use command::{Cell, Colour, Failure, Node, Session, Table, Usage};
 use proto::ensemble::overlay::v1::Neighbour;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::client::{Client, Metrics};
+use crate::client::{Client, CourseMetrics, Load};
 
 /// Show how busy the processes are; exit with 1 if one does not answer
 #[derive(Debug, Args)]
@@ -25,9 +25,14 @@ pub(super) struct Status {
     watch: Option<f64>,
 }
 
-type State = (Node, anyhow::Result<Metrics>);
+type State = (Node, anyhow::Result<Load>);
 
 impl Status {
+    pub(super) fn usage(&self) -> Usage {
+        let (endpoints, until_ctrl_c) = (self.nodes.is_empty(), self.watch.is_some());
+        Usage { endpoints, until_ctrl_c, ..Usage::REQUEST }
+    }
+
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         if let Some(seconds) = self.watch.filter(|seconds| !(0.1..=3600.0).contains(seconds)) {
             return Err(Failure::new(format!("--watch {seconds}: use 0.1 to 3600")));
@@ -57,7 +62,7 @@ async fn states(session: &Session, nodes: &[Node]) -> Vec<State> {
         requests.spawn(async move {
             let asking = async {
                 let client = Client::connect(&connector, &node.address, deadline).await?;
-                client.metrics(deadline).await
+                client.load(deadline).await
             };
             let metrics = asking.await;
             (node, metrics)
@@ -71,7 +76,20 @@ async fn states(session: &Session, nodes: &[Node]) -> Vec<State> {
 fn json((node, metrics): &State) -> Value {
     let Node { id, address, .. } = node;
     let metrics = match metrics {
-        Ok(metrics) => metrics,
+        Ok(Load::Ours(metrics)) => metrics,
+        Ok(Load::Course(metrics)) => {
+            let metrics = json!({
+                "process": metrics.process_id,
+                "role": metrics.role,
+                "team": metrics.team,
+                "active": metrics.active_requests,
+                "active_limit": metrics.max_capacity,
+                "queued": metrics.queue_size,
+                "mean_total_us": (metrics.avg_processing_time_ms * 1e3) as u64,
+                "healthy": metrics.is_healthy,
+            });
+            return json!({ "node": id, "address": address, "metrics": metrics });
+        }
         Err(error) => {
             return json!({ "node": id, "address": address, "error": format!("{error:#}") });
         }
@@ -112,7 +130,11 @@ fn table(states: &[State]) -> String {
     ]);
     for (Node { id, address, .. }, metrics) in states {
         let metrics = match metrics {
-            Ok(metrics) => metrics,
+            Ok(Load::Ours(metrics)) => metrics,
+            Ok(Load::Course(metrics)) => {
+                table.row(course_row(address, metrics));
+                continue;
+            }
             Err(error) => {
                 let error = format!("{error:#}").replace(&format!("{address}: "), "");
                 let state = Cell::painted("unreachable", Colour::Red);
@@ -142,4 +164,20 @@ fn table(states: &[State]) -> String {
         ]);
     }
     table.to_string()
+}
+
+/// The row of a process that has only the course's protocol, with a dash for what that lacks.
+fn course_row(address: &str, metrics: &CourseMetrics) -> [Cell; 10] {
+    [
+        (&metrics.process_id).into(),
+        metrics.role.replace('_', " ").into(),
+        (&metrics.team).into(),
+        address.into(),
+        format!("{}/{}", metrics.active_requests, metrics.max_capacity).into(),
+        metrics.queue_size.into(),
+        "-".into(),
+        "-".into(),
+        format!("{:.3} ms", metrics.avg_processing_time_ms).into(),
+        if metrics.is_healthy { "-".into() } else { Cell::painted("not healthy", Colour::Red) },
+    ]
 }

@@ -4,17 +4,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use command::{Colour, Failure, Session, paint};
+use command::{Colour, Failure, Session, Usage, paint};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::client::{Answer, Client, Operation, Team};
+use crate::client::{Answer, Client, Load, Operation, Team};
 use crate::{PAYLOAD_LIMIT, work};
 
-/// The longest time that one request may take. Only a failure takes so long.
+/// The longest time that one request may take without `--timeout`. Only a failure takes so long.
 const DEADLINE: Duration = Duration::from_secs(60);
+/// The same for the course's three steps alone, whose requests are small.
+const COURSE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Run the system test; exit with 1 if a step fails
+///
+/// A process that has only the course's protocol gets the course's three steps.
 #[derive(Debug, Args)]
 pub(super) struct Test {
     /// The process that receives the requests, by its id or as HOST:PORT [default: the leader]
@@ -23,16 +27,26 @@ pub(super) struct Test {
 }
 
 impl Test {
+    pub(super) fn usage(&self) -> Usage {
+        Usage { endpoints: self.at.is_none(), ..Usage::REQUEST }
+    }
+
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let client = &super::connect(session, self.at.as_deref()).await?;
         let started = Instant::now();
-        let results = [
-            step(session, "single request", single(client)).await,
-            step(session, "queue status", status(client)).await,
-            step(session, "10 concurrent requests", concurrent(client, 10, 10)).await,
-            step(session, "1,000 requests, 64 at once", concurrent(client, 1_000, 64)).await,
-            step(session, "digest of 8 MiB", large(client)).await,
+        let is_ours = matches!(client.load(session.deadline()).await?, Load::Ours(_));
+        let deadline =
+            session.timeout().unwrap_or(if is_ours { DEADLINE } else { COURSE_DEADLINE });
+        let mut results = vec![
+            step(session, "single request", single(client, deadline)).await,
+            step(session, "queue status", status(client, deadline)).await,
+            step(session, "10 concurrent requests", concurrent(client, deadline, 10, 10)).await,
         ];
+        if is_ours {
+            let many = concurrent(client, deadline, 1_000, 64);
+            results.push(step(session, "1,000 requests, 64 at once", many).await);
+            results.push(step(session, "digest of 8 MiB", large(client, deadline)).await);
+        }
         let (steps, failed) = (results.len(), results.iter().filter(|passed| !**passed).count());
         let text = format!("{steps} steps, {failed} failed, {:.1?}", started.elapsed());
         session.answer(text, json!({ "steps": steps, "failed": failed })).await;
@@ -56,8 +70,13 @@ async fn step(session: &Session, name: &str, work: impl Future<Output = Result<S
 }
 
 /// Sends a request and returns its answer if it is complete.
-async fn forward(client: &Client, payload: Vec<u8>, operation: Operation) -> Result<Answer> {
-    let answer = client.forward(payload, operation, Team::Unspecified, DEADLINE).await?;
+async fn forward(
+    client: &Client,
+    deadline: Duration,
+    payload: Vec<u8>,
+    operation: Operation,
+) -> Result<Answer> {
+    let answer = client.forward(payload, operation, Team::Unspecified, deadline).await?;
     let missing: Vec<_> = answer
         .missing
         .iter()
@@ -67,14 +86,21 @@ async fn forward(client: &Client, payload: Vec<u8>, operation: Operation) -> Res
     Ok(answer)
 }
 
-async fn single(client: &Client) -> Result<String> {
-    let answer = forward(client, b"single request".to_vec(), Operation::Process).await?;
+async fn single(client: &Client, deadline: Duration) -> Result<String> {
+    let answer = forward(client, deadline, b"single request".to_vec(), Operation::Process).await?;
     ensure!(!answer.result.is_empty(), "the answer is empty");
     Ok(answer.result)
 }
 
-async fn status(client: &Client) -> Result<String> {
-    let metrics = client.metrics(DEADLINE).await?;
+async fn status(client: &Client, deadline: Duration) -> Result<String> {
+    let metrics = match client.load(deadline).await? {
+        Load::Ours(metrics) => metrics,
+        Load::Course(metrics) => {
+            ensure!(metrics.is_healthy, "it reports that it is not healthy");
+            let (active, limit) = (metrics.active_requests, metrics.max_capacity);
+            return Ok(format!("{active} of {limit} active, {} in the queue", metrics.queue_size));
+        }
+    };
     ensure!(metrics.answered > 0, "it has not answered any request");
     Ok(format!(
         "{} of {} active, {} of {} in the queue, {} answered",
@@ -82,7 +108,12 @@ async fn status(client: &Client) -> Result<String> {
     ))
 }
 
-async fn concurrent(client: &Client, count: usize, at_once: usize) -> Result<String> {
+async fn concurrent(
+    client: &Client,
+    deadline: Duration,
+    count: usize,
+    at_once: usize,
+) -> Result<String> {
     let started = Instant::now();
     let mut running = JoinSet::new();
     let mut results: Vec<String> = Vec::new();
@@ -93,7 +124,9 @@ async fn concurrent(client: &Client, count: usize, at_once: usize) -> Result<Str
         let client = client.clone();
         running.spawn(async move {
             let payload = format!("request {index}").into_bytes();
-            forward(&client, payload, Operation::Process).await.map(|answer| answer.result)
+            forward(&client, deadline, payload, Operation::Process)
+                .await
+                .map(|answer| answer.result)
         });
     }
     while let Some(result) = running.join_next().await {
@@ -106,11 +139,11 @@ async fn concurrent(client: &Client, count: usize, at_once: usize) -> Result<Str
 }
 
 /// Sends the largest payload, and compares its digest with one that is computed here.
-async fn large(client: &Client) -> Result<String> {
+async fn large(client: &Client, deadline: Duration) -> Result<String> {
     let line = b"the quick brown fox jumps over the lazy dog\n";
     let payload: Vec<u8> = line.iter().copied().cycle().take(PAYLOAD_LIMIT).collect();
     let expected = work::digest_text(&payload);
-    let answer = forward(client, payload, Operation::Digest).await?;
+    let answer = forward(client, deadline, payload, Operation::Digest).await?;
     ensure!(answer.result == expected, "{} instead of {expected}", answer.result);
     let parts = answer.visits.iter().filter(|visit| visit.part.is_some()).count();
     Ok(format!("{} from {parts} workers", answer.result))

@@ -5,6 +5,7 @@
 mod bad_input;
 mod certificates;
 mod cluster;
+mod course;
 mod ending;
 mod faults;
 mod guarantees;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use chassis::channel::{Loss, is_address, loss};
+use chassis::channel::{self, Loss, is_address, loss};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -137,7 +137,7 @@ pub(crate) fn classify(status: &Status) -> Failure {
     let info = status.get_details_error_info();
     let (reason, facts) = info.map(|info| (info.reason, info.metadata)).unwrap_or_default();
     let fact = |name: &str| facts.get(name).map(String::as_str);
-    let text = || status.message().to_owned();
+    let text = || channel::reason(status);
     match (status.code(), reason.as_str()) {
         (Code::Unavailable, "REMOVED") => {
             let members = fact("members").unwrap_or_default().split(',');

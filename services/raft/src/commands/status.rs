@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 
-/// How long a node may take to answer.
+/// How long a node may take to answer, without `--timeout`.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// One node.
@@ -68,6 +68,7 @@ pub(super) fn unreachable() -> Failure {
 /// The nodes that the frontend knows, and the other members of their cluster.
 pub(super) async fn rows(session: &Session, client: &Client) -> Vec<Row> {
     let nodes = session.nodes("raft").into_iter().map(|node| (node.id.parse().ok(), node.address));
+    let client = &client.with_deadline(session.timeout().unwrap_or(DEADLINE));
     let mut rows = ask(client, nodes).await;
     let members = latest(&rows).map(members_of).unwrap_or_default();
     let others = members.into_iter().filter(|member| !rows.iter().any(|row| row.is(member)));
@@ -92,7 +93,6 @@ pub(super) fn latest(rows: &[Row]) -> Option<&pb::GetStatusResponse> {
 
 /// Asks all nodes at the same time.
 async fn ask(client: &Client, nodes: impl IntoIterator<Item = (Option<u64>, String)>) -> Vec<Row> {
-    let client = client.with_deadline(DEADLINE);
     let mut requests = JoinSet::new();
     for (id, address) in nodes {
         let client = client.clone();

@@ -84,6 +84,21 @@ impl Service {
     }
 }
 
+impl Service {
+    /// Disconnects this node from its peers and clients for this many seconds.
+    pub(super) fn suspend_for(&self, period: f64) -> Result<(), Status> {
+        if !(period > 0.0 && period <= f64::from(SUSPEND_LIMIT)) {
+            return Err(invalid("period", format!("{period} s; use 1 to {SUSPEND_LIMIT}")));
+        }
+        let Some(faults) = &self.0.node.faults else {
+            let message = "faults are off; start the node with CHASSIS_FAULTS=on".into();
+            return Err(status_with_reason(Code::FailedPrecondition, "FAULTS_OFF", message, []));
+        };
+        faults.suspend(Duration::from_secs_f64(period));
+        Ok(())
+    }
+}
+
 #[tonic::async_trait]
 impl RaftService for Service {
     async fn request_vote(
@@ -124,15 +139,7 @@ impl RaftService for Service {
         &self,
         request: Request<pb::SuspendRequest>,
     ) -> Result<Response<pb::SuspendResponse>, Status> {
-        let period = request.get_ref().period;
-        if !(1..=SUSPEND_LIMIT).contains(&period) {
-            return Err(invalid("period", format!("{period} s; use 1 to {SUSPEND_LIMIT}")));
-        }
-        let Some(faults) = &self.0.node.faults else {
-            let message = "faults are off; start the node with CHASSIS_FAULTS=on".into();
-            return Err(status_with_reason(Code::FailedPrecondition, "FAULTS_OFF", message, []));
-        };
-        faults.suspend(Duration::from_secs(u64::from(period)));
+        self.suspend_for(request.get_ref().period.into())?;
         Ok(Response::new(pb::SuspendResponse {}))
     }
 

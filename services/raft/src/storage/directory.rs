@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail};
 use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, open_folder, replace_file};
 
+use super::{meta, segment, snapshot};
+
 const UNFINISHED: &str = ".new";
 const LOCK: &str = "LOCK";
 
@@ -58,9 +60,13 @@ impl Directory {
         names.filter_map(|name| name.map(Result::ok).transpose()).collect()
     }
 
+    /// Removes the files that [`Self::create`] did not finish. Other files belong to the user.
     pub(super) fn clear_unfinished(&self) -> io::Result<()> {
+        let is_ours = |name: &str| {
+            name == meta::NAME || segment::sequence(name).is_some() || snapshot::is_snapshot(name)
+        };
         for name in self.names()? {
-            if name.ends_with(UNFINISHED) {
+            if name.strip_suffix(UNFINISHED).is_some_and(is_ours) {
                 self.remove(&name)?;
             }
         }

@@ -85,7 +85,9 @@ pub(super) fn name(sequence: u64) -> String {
 }
 
 pub(super) fn sequence(name: &str) -> Option<u64> {
-    name.strip_prefix("log-")?.parse().ok()
+    let sequence = name.strip_prefix("log-")?.parse().ok()?;
+    // A file such as `log-2` is not ours.
+    (self::name(sequence) == name).then_some(sequence)
 }
 
 pub(super) fn read(directory: &Directory, sequence: u64) -> anyhow::Result<(Header, Bytes)> {

@@ -25,7 +25,9 @@ pub(super) fn name((index, term): (Index, Term)) -> String {
 }
 
 pub(super) fn is_snapshot(name: &str) -> bool {
-    name.starts_with("snapshot-")
+    let is_number = |text: &str| text.len() == 20 && text.parse::<u64>().is_ok();
+    let numbers = name.strip_prefix("snapshot-").and_then(|numbers| numbers.split_once('-'));
+    numbers.is_some_and(|(index, term)| is_number(index) && is_number(term))
 }
 
 fn header(origin: Origin, (index, term): (Index, Term)) -> Header {

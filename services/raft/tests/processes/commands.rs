@@ -2,6 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use chassis::channel::Connector;
+use proto::documents as course;
+use proto::documents::raft_service_client::RaftServiceClient;
 use raft::COMMANDS;
 use raft::client::Error;
 use serde_json::{Value, json};
@@ -162,4 +165,20 @@ async fn members_and_leadership_change() {
     let error = shell.fail("suspend 9 7", 1).await;
     assert_eq!(error, "there is no node 9; use HOST:PORT or one of 1, 2, 3");
     assert_eq!(shell.fail("suspend 7", 1).await, "not connected; first: connect HOST:PORT");
+}
+
+#[tokio::test]
+async fn client_of_the_course_is_served_without_settings() {
+    let cluster = Cluster::start(1, &[]).await;
+    eventually(&Shell::new(&COMMANDS, &cluster.addresses()), "put word hello").await;
+    let channel = Connector::new(None).connect(cluster.address(1), TEST_TIMEOUT).await.unwrap();
+    let mut client = RaftServiceClient::new(channel);
+    let leader = client.get_leader(course::GetLeaderRequest {}).await.unwrap().into_inner();
+    assert_eq!((leader.leader_id, &*leader.address), (1, cluster.address(1)));
+    client.set_val(course::SetValRequest { key: "k".into(), value: -5 }).await.unwrap();
+    let get = |key: &str| course::GetValRequest { key: key.into() };
+    assert_eq!(client.get_val(get("k")).await.unwrap().into_inner().value, -5);
+    assert!(client.get_val(get("word")).await.unwrap_err().message().contains("no int32"));
+    client.suspend(course::SuspendRequest { period: f32::NAN }).await.unwrap_err();
+    client.suspend(course::SuspendRequest { period: 0.5 }).await.unwrap();
 }

@@ -82,3 +82,17 @@ async fn first_identity_of_a_peer_is_recorded() {
     assert!(storage.record_peer(NodeId(1), 12).await.unwrap());
     storage.close().await.unwrap();
 }
+
+#[tokio::test]
+async fn files_of_the_user_are_left_alone() {
+    let directory = tempfile::tempdir().unwrap();
+    let names = ["notes.new", "snapshot-of-my-disk.img", "snapshot-1-2.new", "log-1", "log-2026"];
+    // Before the first start, and before a later one.
+    for _ in 0..2 {
+        names.iter().for_each(|name| fs::write(directory.path().join(name), name).unwrap());
+        open(directory.path()).0.close().await.unwrap();
+        for name in names {
+            assert_eq!(fs::read_to_string(directory.path().join(name)).unwrap(), name);
+        }
+    }
+}

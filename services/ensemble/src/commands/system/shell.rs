@@ -1,59 +1,68 @@
 //! `ensemble SYSTEM shell`: runs commands from standard input, one per line.
 
 use std::io::{self, IsTerminal as _, Write as _};
-use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, bail};
 use command::Commands;
 
-use super::terminal::{Options, Terminal};
+use super::terminal::{INTERRUPTED, Options, Terminal};
+use super::words::split_line;
 
-/// Runs commands until `exit` or the end of the input.
+/// Runs commands until `exit` or the end of the input. Returns the exit code.
 pub(super) async fn run(
     commands: &'static Commands,
     terminal: Terminal,
     options: &Options,
-) -> Result<ExitCode> {
-    let definition = commands.definition().no_binary_name(true).disable_help_flag(true);
-    let name = definition.get_name().to_owned();
+) -> io::Result<u8> {
+    let mut definition = commands.definition().no_binary_name(true).disable_help_flag(true);
+    // Passes the global options on to the subcommands, where `split_line` looks for them.
+    definition.build();
     let mut terminal = Arc::new(terminal.in_shell());
-    let (mut prompt, mut code) = (name, ExitCode::SUCCESS);
-    while let Some(line) = read_line(&prompt).await? {
-        let split_words = match split_words(&line) {
-            Ok(split_words) => split_words,
+    let (mut prompt, mut code) = (definition.get_name().to_owned(), 0);
+    // Ctrl-C cuts a script short. A person uses it to end a command, or to leave.
+    let is_script = !io::stdin().is_terminal();
+    loop {
+        let line = tokio::select! {
+            line = read_line(&prompt) => line?,
+            // After the first command, Ctrl-C no longer ends the process automatically.
+            _ = tokio::signal::ctrl_c() => return Ok(if is_script { INTERRUPTED } else { code }),
+        };
+        let Some(line) = line else { return Ok(code) };
+        let words = match split_line(&definition, &line) {
+            Ok(words) => words,
             Err(error) => {
-                eprintln!("{error}");
-                code = ExitCode::FAILURE;
+                eprintln!("ensemble: {error}");
+                code = 1;
                 continue;
             }
         };
-        match split_words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             [] => continue,
-            ["exit" | "quit"] => break,
+            ["exit" | "quit"] => return Ok(code),
             // Some old clients write the port as a separate word.
             ["connect", ref address @ ..] if !address.is_empty() => {
-                prompt = address.join(":");
-                Arc::get_mut(&mut terminal).context("a command is still running")?.connect(&prompt);
+                let address = address.join(":");
+                let busy = || io::Error::other("a command is still running");
+                match Arc::get_mut(&mut terminal).ok_or_else(busy)?.connect(&address) {
+                    Ok(()) => prompt = address,
+                    // The next lines of a script would go to the wrong node.
+                    Err(error) if is_script => return Err(io::Error::other(error)),
+                    Err(error) => eprintln!("ensemble: {error}"),
+                }
                 continue;
             }
             _ => (),
         }
-        let succeeded = match definition.clone().try_get_matches_from(&split_words) {
-            Ok(arguments) => {
-                let started = commands.start(&arguments, terminal.clone());
-                options.output(true).print(started, &terminal).await? == 0
-            }
-            Err(error) => {
-                error.print()?;
-                error.exit_code() == 0
-            }
+        let ended = match definition.clone().try_get_matches_from(&words) {
+            Ok(arguments) => options.output(true).run(commands, &arguments, &terminal).await?,
+            Err(error) => error.print().map(|()| error.exit_code() as u8)?,
         };
-        if !succeeded {
-            code = ExitCode::FAILURE;
+        match ended {
+            0 => (),
+            INTERRUPTED if is_script => return Ok(INTERRUPTED),
+            _ => code = 1,
         }
     }
-    Ok(code)
 }
 
 /// Reads the next line, with a prompt if standard input is a terminal.
@@ -64,47 +73,5 @@ async fn read_line(prompt: &str) -> io::Result<Option<String>> {
         out.flush()?;
     }
     // A separate thread reads, so that connections are kept alive meanwhile.
-    let reading = tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose());
-    tokio::select! {
-        line = reading => line?,
-        // After the first command, Ctrl-C no longer ends the process automatically.
-        _ = tokio::signal::ctrl_c() => Ok(None),
-    }
-}
-
-/// Splits a line into words. Quotes preserve spaces.
-fn split_words(line: &str) -> Result<Vec<String>> {
-    let (mut split_words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    for character in line.trim().chars() {
-        match quote {
-            Some(open) if character == open => quote = None,
-            None if character == '"' || character == '\'' => {
-                quote = Some(character);
-                word.get_or_insert_default();
-            }
-            None if character.is_whitespace() => split_words.extend(word.take()),
-            _ => word.get_or_insert_default().push(character),
-        }
-    }
-    if quote.is_some() {
-        bail!("a quote is not closed");
-    }
-    split_words.extend(word);
-    Ok(split_words)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quotes_preserve_spaces() {
-        let split = |line| split_words(line).expect("well formed");
-        assert_eq!(
-            split(r#" save "Kazan city" capital 'of' "" "#),
-            ["save", "Kazan city", "capital", "of", ""]
-        );
-        assert_eq!(split(r#"it"'"s"#), ["it's"]);
-        assert!(split_words("an \"open quote").is_err());
-    }
+    tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await?
 }

@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chassis::Environment;
 use chassis::Tls;
-use chassis::channel::Connector;
+use chassis::channel::{Connector, is_address};
 use chassis::platform::{Signal, StopSignal, StopSignals, send_signal};
-use clap::Args;
+use clap::{ArgMatches, Args};
 use command::{
-    Answer, Cache, Execution, Frontend, Node, Output, Place, Program, has_role, is_of_system,
+    Answer, Cache, Certs, Commands, Frontend, Node, Output, Place, Program, Usage, has_role,
+    is_of_system,
 };
 use tokio_stream::StreamExt as _;
 
@@ -24,14 +26,18 @@ use crate::topology::Selection;
 
 /// The deadline of a request, unless the user sets another.
 const DEADLINE: Duration = Duration::from_secs(5);
-const COMMON_OPTIONS: &str = "Options of all commands of a system";
+/// The most bytes of a file argument. It exceeds every system's own limit, and ends endless input.
+const FILE_LIMIT: u64 = 64 << 20;
+/// The exit code of shells after Ctrl-C.
+pub(super) const INTERRUPTED: u8 = 130;
+const COMMON_OPTIONS: &str = "Shared options (a command rejects those that it does not use)";
 
 // Not a doc comment, which clap would show as the help of each system.
-// Options of every command of every system.
+// Each command says in its `Usage` which of them it uses.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = COMMON_OPTIONS)]
 pub(super) struct Options {
-    /// The addresses of the nodes, as HOST:PORT,… [default: the running nodes]
+    /// The addresses that clients use, as HOST:PORT,… [default: the running nodes]
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',')]
     endpoints: Vec<String>,
     /// The deadline of a request in seconds, including retries [default: 5; none for a lock]
@@ -52,6 +58,23 @@ pub(super) struct Options {
 }
 
 impl Options {
+    /// Returns an option that is set although the command does not use it, and the reason.
+    pub(super) fn ignored(&self, usage: Usage) -> Option<(&'static str, &'static str)> {
+        let Self { endpoints, timeout, certs, json, value, escaped } = self;
+        let named = !endpoints.is_empty();
+        let uses_tls = usage.certs == Certs::Always || usage.certs == Certs::ToFindNodes && !named;
+        let options = [
+            ("--endpoints", named && !usage.endpoints, "has its own address, or needs none"),
+            ("--timeout", timeout.is_some() && !usage.timeout, "has no deadline to set"),
+            ("--certs", certs.is_some() && !uses_tls, "uses no TLS"),
+            ("--json", *json && !usage.json, "prints nothing as JSON"),
+            ("--value", *value && !usage.value, "does not print a single value"),
+            ("--escaped", *escaped && !usage.escaped, "reads no argument with escapes"),
+        ];
+        let ignored = options.into_iter().find(|(_, is_ignored, _)| *is_ignored);
+        ignored.map(|(option, _, reason)| (option, reason))
+    }
+
     /// Scripts receive bare values, but the shell shows complete sentences.
     pub(super) fn output(&self, is_shell: bool) -> Printer {
         let is_terminal = io::stdout().is_terminal();
@@ -86,6 +109,7 @@ impl Terminal {
         if let Some(seconds) = options.timeout {
             ensure!((0.01..=3600.0).contains(&seconds), "--timeout {seconds}: use 0.01 to 3600");
         }
+        options.endpoints.iter().try_for_each(|address| check_address(address))?;
         let state = context.folder()?.running()?;
         let running = state.as_ref().and_then(|state| state.client_certs.as_deref());
         let tls = options.certs.as_deref().or(running).map(Tls::read).transpose()?;
@@ -125,8 +149,10 @@ impl Terminal {
         Self { is_shell: true, ..self }
     }
 
-    pub(super) fn connect(&mut self, address: &str) {
+    pub(super) fn connect(&mut self, address: &str) -> Result<()> {
+        check_address(address)?;
         self.endpoints = vec![address.to_owned()];
+        Ok(())
     }
 
     /// Returns how to start the nodes if none is running and the user named none.
@@ -137,6 +163,21 @@ impl Terminal {
         let missing = self.endpoints.is_empty() && !runs;
         missing.then(|| format!("start it with `ensemble up {}`", self.system))
     }
+}
+
+fn check_address(address: &str) -> Result<()> {
+    ensure!(is_address(address), "{address}: not a host and port, such as 127.0.0.1:5555");
+    Ok(())
+}
+
+/// Reads a file or a pipe to its end.
+fn read_all(source: impl io::Read) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    if source.take(FILE_LIMIT + 1).read_to_end(&mut content)? as u64 > FILE_LIMIT {
+        let reason = format!("more than {} MiB, which no command accepts", FILE_LIMIT >> 20);
+        return Err(io::Error::other(reason));
+    }
+    Ok(content)
 }
 
 impl Frontend for Terminal {
@@ -158,6 +199,10 @@ impl Frontend for Terminal {
         }
         nodes.sort();
         nodes
+    }
+
+    fn endpoints(&self) -> &[String] {
+        &self.endpoints
     }
 
     fn connector(&self) -> &Connector {
@@ -212,14 +257,12 @@ impl Frontend for Terminal {
 
     fn read(&self, name: &OsStr) -> io::Result<Vec<u8>> {
         if name != "-" {
-            return std::fs::read(name);
+            return read_all(std::fs::File::open(name)?);
         }
         if self.is_shell {
             return Err(io::Error::other("the shell reads its commands from standard input"));
         }
-        let mut content = Vec::new();
-        io::stdin().read_to_end(&mut content)?;
-        Ok(content)
+        read_all(io::stdin())
     }
 
     fn input(&self) -> io::Result<Vec<u8>> {
@@ -241,17 +284,19 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    /// Prints until the command ends or the user presses Ctrl-C. Returns the exit code.
-    pub(super) async fn print(
+    /// Runs a command and prints its output until it ends or the user presses Ctrl-C. Returns the
+    /// exit code.
+    pub(super) async fn run(
         self,
-        started: Result<Execution, clap::Error>,
-        terminal: &Terminal,
+        commands: &Commands,
+        arguments: &ArgMatches,
+        terminal: &Arc<Terminal>,
     ) -> io::Result<u8> {
-        let mut running = match started {
-            Ok(running) => running,
+        let start = |usage| Ok((usage, commands.start(arguments, terminal.clone())?));
+        let (usage, mut running) = match commands.usage(arguments).and_then(start) {
+            Ok(started) => started,
             Err(error) => return error.print().map(|()| error.exit_code() as u8),
         };
-        let mut interrupted = 130;
         // Clears the line of the last status.
         let mut clear = "";
         loop {
@@ -261,13 +306,11 @@ impl Printer {
                     if running.interrupt() {
                         continue;
                     }
-                    return Ok(interrupted);
+                    return Ok(if usage.until_ctrl_c { 0 } else { INTERRUPTED });
                 }
             };
             if !matches!(output, Some(Output::Status(_))) {
                 eprint!("{}", std::mem::take(&mut clear));
-                // Ctrl-C is the normal end of a command that streams its output.
-                interrupted = 0;
             }
             match output {
                 None => return Ok(0),
@@ -278,7 +321,9 @@ impl Printer {
                         let _ =
                             tokio::time::timeout(terminal.deadline(), running.all(|_| true)).await;
                     }
-                    printed?;
+                    printed.map_err(|error| {
+                        io::Error::new(error.kind(), format!("cannot write the output: {error}"))
+                    })?;
                 }
                 Some(Output::Status(text)) => {
                     if io::stderr().is_terminal() {
