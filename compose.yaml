@@ -32,6 +32,9 @@ x-role: &role
   <<: *container
   healthcheck: &health { test: [CMD, /role, health], interval: 5s, timeout: 5s, retries: 3 }
 
+# For a worker, which is ready while it is connected.
+x-readiness: &readiness { <<: *health, test: [CMD, /role, health, readiness] }
+
 x-telemetry: &telemetry
   # Spans go to the console, which forwards them to a collector if there is one. Metrics go only to
   # a collector. An empty variable counts as unset.
@@ -209,6 +212,7 @@ x-tasks-environment: &tasks-environment
 x-tasks-worker: &tasks-worker
   <<: *tasks-role
   image: ensemble/task-worker
+  healthcheck: *readiness
   stop_grace_period: 35s
   # The root is read-only: commands can write here.
   working_dir: /tmp
@@ -709,6 +713,7 @@ services:
   broker-prime:
     <<: *broker-role
     image: ensemble/broker-prime
+    healthcheck: *readiness
     build: { <<: *build, args: { <<: *build-args, ROLE: broker-prime } }
     ports: ["127.0.0.1:${BROKER_PRIME_SIDE_PORT:-50134}:${BROKER_PRIME_SIDE_PORT:-50134}"]
     environment:
@@ -718,6 +723,7 @@ services:
   broker-gcd:
     <<: *broker-role
     image: ensemble/broker-gcd
+    healthcheck: *readiness
     build: { <<: *build, args: { <<: *build-args, ROLE: broker-gcd } }
     ports: ["127.0.0.1:${BROKER_GCD_SIDE_PORT:-50135}:${BROKER_GCD_SIDE_PORT:-50135}"]
     environment:

@@ -219,5 +219,7 @@ async fn work(chassis: Chassis, name: &str, skill: &'static Skill) -> anyhow::Re
         Ok(())
     };
     let id = settings.id.as_deref().unwrap_or(name);
-    chassis.serve_view_beside(id, Services::default(), move || observed.view(), work).await
+    let is_ready = worker.is_ready.subscribe();
+    let services = Services::default().ready_while("the connection to the broker", is_ready);
+    chassis.serve_view_beside(id, services, move || observed.view(), work).await
 }

@@ -11,6 +11,7 @@ use num_bigint::BigInt;
 use num_integer::Integer as _;
 use num_prime::PrimalityTestConfig;
 use serde::Serialize;
+use tokio::sync::watch;
 
 use crate::zmtp::{Connection, error_of, split_envelope};
 
@@ -97,11 +98,13 @@ pub(crate) struct View {
 pub(crate) struct Worker {
     skill: &'static Skill,
     view: Arc<Mutex<View>>,
+    /// Follows `is_connected` of the view.
+    pub(crate) is_ready: watch::Sender<bool>,
 }
 
 impl Worker {
     pub(crate) fn new(skill: &'static Skill) -> Self {
-        Self { skill, view: Arc::default() }
+        Self { skill, view: Arc::default(), is_ready: watch::Sender::default() }
     }
 
     pub(crate) fn view(&self) -> View {
@@ -110,6 +113,11 @@ impl Worker {
 
     fn change(&self, change: impl FnOnce(&mut View)) {
         change(&mut self.view.lock().expect("no holder panics"));
+    }
+
+    fn set_connected(&self, is_connected: bool) {
+        self.change(|view| view.is_connected = is_connected);
+        self.is_ready.send_replace(is_connected);
     }
 
     /// Answers the requests of a server until shutdown. Connects again when the connection is lost.
@@ -124,7 +132,7 @@ impl Worker {
                 if self.view().is_connected {
                     pause = FIRST_PAUSE;
                 }
-                self.change(|view| view.is_connected = false);
+                self.set_connected(false);
                 tracing::warn!(?server, %reason, "no connection to the broker: trying again");
                 tokio::time::sleep(pause).await;
                 pause = (2 * pause).min(LONGEST_PAUSE);
@@ -138,7 +146,7 @@ impl Worker {
 
     async fn serve(&self, address: &str) -> io::Result<Infallible> {
         let mut broker = Connection::open(address, "REP").await?;
-        self.change(|view| view.is_connected = true);
+        self.set_connected(true);
         loop {
             let (envelope, request) = split_envelope(broker.receive().await?, false);
             broker.send(&envelope, &self.answer(request).await?).await?;
@@ -149,7 +157,7 @@ impl Worker {
         let mut outputs = Connection::open(outputs, "PUB").await?;
         let mut inputs = Connection::open(inputs, "SUB").await?;
         inputs.subscribe(self.skill.kind).await?;
-        self.change(|view| view.is_connected = true);
+        self.set_connected(true);
         loop {
             let request = tokio::select! {
                 request = inputs.receive() => request?,

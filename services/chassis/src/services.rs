@@ -58,6 +58,14 @@ impl Services {
         self.with(service)
     }
 
+    /// Reports the process as ready only while `ready` is true. `what` names the condition in
+    /// `/health`, such as `the connection to the broker`.
+    #[must_use]
+    pub fn ready_while(mut self, what: &'static str, ready: watch::Receiver<bool>) -> Self {
+        self.ready.push((what, ready));
+        self
+    }
+
     /// Serves web pages on the same port. With TLS, a client without a certificate, such as a
     /// browser, reaches only these pages.
     #[must_use]

@@ -191,9 +191,11 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     guardian::adopt_orphans();
     guardian::hide_from_children();
     let (worker, view) = Worker::new(config, &chassis);
+    let is_ready = worker.is_ready.subscribe();
+    let services = Services::default().ready_while("the connection to a master", is_ready);
     let work = worker.run(chassis.connector.clone(), chassis.shutdown.clone());
     let view = move || view.lock().expect("no holder panics").clone();
-    chassis.serve_view_beside(&name, Services::default(), view, work).await
+    chassis.serve_view_beside(&name, services, view, work).await
 }
 
 fn limits(settings: &WorkerSettings, environment: &Environment) -> Limits {

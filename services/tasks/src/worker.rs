@@ -109,6 +109,8 @@ pub(crate) struct Worker {
     config: Config,
     runner: Arc<Runner>,
     view: Arc<Mutex<View>>,
+    /// Whether it is connected to a master.
+    pub(crate) is_ready: watch::Sender<bool>,
     events: Events,
     /// Identifies this worker while its lease lasts.
     session: String,
@@ -154,6 +156,7 @@ impl Worker {
             session: chassis::secret(),
             session_file: None,
             ended_sessions: Vec::new(),
+            is_ready: watch::Sender::default(),
             heartbeats: 0,
             sent_heartbeats: BTreeMap::new(),
             heartbeat_interval: FIRST_INTERVAL,
@@ -201,17 +204,23 @@ impl Worker {
             match connect(&connector, &master, &self.config.token, CONNECT_DEADLINE).await {
                 Ok(Link::Ours(sender, messages)) => {
                     self.show(|view| view.master = Some(master.clone()));
+                    self.is_ready.send_replace(true);
                     let started = Instant::now();
                     match self.serve(&sender, messages, &mut shutdown).await {
                         Ok(()) => break,
                         Err(error) => warn!(master, error = format!("{error:#}"), "disconnected"),
                     }
                     self.show(|view| view.master = None);
+                    self.is_ready.send_replace(false);
                     if started.elapsed() > backoff {
                         backoff = FIRST_BACKOFF;
                     }
                 }
-                Ok(Link::Old(commands)) => self.obey_old_master(commands, &mut shutdown).await,
+                Ok(Link::Old(commands)) => {
+                    self.is_ready.send_replace(true);
+                    self.obey_old_master(commands, &mut shutdown).await;
+                    self.is_ready.send_replace(false);
+                }
                 Err(error) => warn!(error = format!("{error:#}"), "no connection to a master"),
             }
             next += 1;

@@ -5,6 +5,8 @@ metadata:
   name: broker
 spec:
   clusterIP: None
+  # The console also shows workers that are not connected.
+  publishNotReadyAddresses: true
   ports:
     - name: grpc
       port: 50134

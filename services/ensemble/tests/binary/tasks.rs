@@ -43,6 +43,17 @@ fn token_that_is_set_counts_for_clients_and_the_console() {
 }
 
 #[test]
+fn worker_without_a_master_is_not_healthy() {
+    let (mut site, _) = site();
+    site.up(&["tasks"]);
+    let is_healthy = || site.run(&["health", "tasks-worker-1"]).status.success();
+    site.succeed(&["stop", "tasks-master"]);
+    eventually("it is not ready", || (!is_healthy()).then_some(()));
+    site.succeed(&["start", "tasks-master"]);
+    eventually("it is ready again", || is_healthy().then_some(()));
+}
+
+#[test]
 fn rest_demands_a_certificate_with_tls() {
     let (mut site, rest) = site();
     site.succeed(&["certs"]);
