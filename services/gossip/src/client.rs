@@ -42,13 +42,31 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The key or the text is too long, or no node answers.
+    /// The key or the text is too long, the key is new and the map is full, or no node answers.
     pub async fn publish(&self, key: Option<&str>, text: &str) -> Result<Spread, CallError> {
         let call = self.0.call(|channel, left| async move {
             let message = pb::PublishRequest { key: key.map(str::to_owned), text: text.to_owned() };
             GossipServiceClient::new(channel).publish(request(message, left)).await
         });
         call.await
+    }
+
+    /// Deletes a key, and returns like [`Self::publish`]. Returns `None` if the node has never
+    /// heard of the key.
+    ///
+    /// # Errors
+    ///
+    /// The key is empty or too long, or no node answers.
+    pub async fn delete(&self, key: &str) -> Result<Option<Spread>, CallError> {
+        let call = self.0.call(|channel, left| async move {
+            let message = pb::DeleteRequest { key: key.to_owned() };
+            GossipServiceClient::new(channel).delete(request(message, left)).await
+        });
+        match call.await {
+            Ok(response) => Ok(response.spread),
+            Err(CallError::Rejected(status)) if status.code() == Code::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the value of a key as the node knows it, and who set it.

@@ -25,6 +25,7 @@ pub static COMMANDS: Commands = Commands::of::<Gossip>();
   ensemble gossip watch
   ensemble gossip set motd 'Welcome back'
   ensemble gossip get motd --node 3
+  ensemble gossip delete motd
   ensemble gossip members
 
 Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key does not exist, or a guarantee is
@@ -61,6 +62,11 @@ enum Action {
         #[arg(value_name = "VALUE")]
         text: String,
     },
+    /// Delete a key of the replicated map
+    Delete {
+        /// The key
+        key: String,
+    },
     /// Show the value of a key, as one node knows it
     Get {
         /// The key
@@ -88,6 +94,10 @@ impl Run for Gossip {
     }
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
+        if self.node.is_some() && matches!(self.action, Action::Check(_)) {
+            let failure = Failure::new("--node: `check` compares all nodes with each other");
+            return Err(failure.remedy("leave out --node").code(2));
+        }
         let new = |addresses: &[String]| {
             AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)
         };
@@ -95,7 +105,7 @@ impl Run for Gossip {
             Some(name) => new(&[session.node("gossip-node", name)?.address])?,
             None => session.client("gossip-node", new)?,
         };
-        if matches!(self.action, Action::Send { .. } | Action::Set { .. }) {
+        if matches!(self.action, Action::Send { .. } | Action::Set { .. } | Action::Delete { .. }) {
             // A read skips frozen nodes, and the write then uses its connection.
             client.members().await?;
         }
@@ -106,6 +116,10 @@ impl Run for Gossip {
             }
             Action::Set { key, text } => {
                 let spread = client.publish(Some(&key), &text).await?;
+                session.answer(describe(&spread), spread_json(&spread)).await;
+            }
+            Action::Delete { key } => {
+                let spread = client.delete(&key).await?.ok_or_else(|| missing(&key))?;
                 session.answer(describe(&spread), spread_json(&spread)).await;
             }
             Action::Watch { prefix } => watch(&client, prefix.as_deref(), session).await?,
@@ -128,7 +142,7 @@ impl Run for Gossip {
             Action::Get { key } => {
                 let Some(entry) = client.get(&key).await? else {
                     session.data(Value::Null).await;
-                    return Err(Failure::new(format!("{key}: no such key")).code(MISSING));
+                    return Err(missing(&key));
                 };
                 session
                     .value(&*entry.text, shown(entry.text.as_bytes()), rumour_json(&entry))
@@ -150,6 +164,10 @@ impl Run for Gossip {
     }
 }
 
+fn missing(key: &str) -> Failure {
+    Failure::new(format!("{key}: no such key")).code(MISSING)
+}
+
 /// Prints rumours until the node stops.
 async fn watch(client: &Client, prefix: Option<&str>, session: &Session) -> Result<(), Failure> {
     let mut watch = client.watch(prefix).await?;
@@ -164,16 +182,20 @@ async fn watch(client: &Client, prefix: Option<&str>, session: &Session) -> Resu
         }
         if let Some(rumour) = response.rumour {
             let author = paint(Colour::BrightBlack, format!("{}:", rumour.author));
-            let key = rumour.key.iter().map(|key| format!("{key} = "));
-            let text = shown((key.collect::<String>() + &rumour.text).as_bytes());
+            let text = match &rumour.key {
+                Some(key) if rumour.deleted => format!("{key} is deleted"),
+                Some(key) => format!("{key} = {}", rumour.text),
+                None => rumour.text.clone(),
+            };
+            let text = shown(text.as_bytes());
             session.answer(format!("{author} {text}"), rumour_json(&rumour)).await;
         }
     }
 }
 
 fn rumour_json(rumour: &Rumour) -> Value {
-    let Rumour { version, author, key, text } = rumour;
-    json!({ "version": version, "author": author, "key": key, "text": text })
+    let Rumour { version, author, key, text, deleted } = rumour;
+    json!({ "version": version, "author": author, "key": key, "text": text, "deleted": deleted })
 }
 
 fn spread_json(spread: &Spread) -> Value {

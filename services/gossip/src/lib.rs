@@ -5,6 +5,7 @@
 mod checks;
 pub mod client;
 mod commands;
+mod machines;
 mod role;
 mod service;
 mod workload;

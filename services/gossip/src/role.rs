@@ -6,24 +6,32 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
-use chassis::peers::{Identity, Peers};
-use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
+use chassis::course::{Prompt, Words, find_machine, print};
+use chassis::peers::{Identity, Peer, Peers};
+use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
 use gossip_protocol::{Config, Gossip, MemberId, State, View};
 use protocol::NodeId;
 
+use crate::machines;
 use crate::service::{Service, peer};
 
 /// Nodes with another version of the messages are rejected.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
+const DEFAULT_ADDRESS: &str = "127.0.0.1:50101";
+/// The mean time between two words in the course's program.
+const COURSE_WORD_MS: u64 = 30_000;
 
 chassis::settings! {
     /// The settings of a node.
     struct Settings from "GOSSIP_" {
-        /// Which node this is: a number, or a name that ends with one, such as `gossip-3`.
-        id: String = "1",
-        /// Where the others find this node, as `host:port`.
-        address: String = "127.0.0.1:50101",
+        /// Which node this is: a number, or a name that ends with one, such as `gossip-3`; 1 if
+        /// unset. With machines.txt it is a name in that file, and the node asks if it is unset.
+        id: Option<String> = "",
+        /// Where the others find this node, as `host:port`. If unset, it is in the file
+        /// machines.txt, `{"l1": "host:port", …}`; without that file it is 127.0.0.1:50101.
+        address: Option<String> = "",
         /// Some other members, `2=host:port,3=host:port,…`. This node learns the rest from them.
+        /// With machines.txt these are names, `l2,l3`, and all machines if unset.
         peers: Option<String> = "",
         /// The name of the group. Nodes of another one are rejected.
         cluster: String = "ensemble",
@@ -32,7 +40,8 @@ chassis::settings! {
         /// Time between two forwards of a rumour by the same node, in milliseconds.
         round_ms: u64 = "2",
         /// Mean time between two random words that this node sends, in milliseconds; 0 for none.
-        word_ms: u64 = "0",
+        /// If unset, 30000 with machines.txt and 0 without. The words come from words.txt, if any.
+        word_ms: Option<u64> = "",
     }
 }
 
@@ -43,9 +52,8 @@ pub static NODE: Role = Role {
     variables: (Settings::PREFIX, Settings::VARIABLES),
     arguments: &["GOSSIP_ID", "GOSSIP_ADDRESS", "GOSSIP_PEERS"],
     address: |environment| {
-        let settings: Settings = environment.read()?;
-        settings.check()?;
-        chassis::resolve(&settings.address, &format!("node {}", settings.id))
+        let Setup { me, .. } = Setup::read(environment)?;
+        chassis::resolve(&me.address, &format!("node {}", me.name))
     },
     other_addresses: |_| Ok(Vec::new()),
     start: |chassis| Box::pin(run(chassis)),
@@ -57,15 +65,59 @@ pub static ROLES: &[&Role] = &[&NODE];
 /// The addresses of nodes.
 type Addresses = BTreeMap<NodeId, Arc<str>>;
 
-impl Settings {
-    fn check(&self) -> anyhow::Result<(NodeId, Addresses, Config)> {
-        let me = parse_id(&self.id).context("GOSSIP_ID")?;
-        let peers = self.peers.as_deref().unwrap_or_default().split(',').map(str::trim);
-        let peers = parse_peers(peers.filter(|peer| !peer.is_empty())).context("GOSSIP_PEERS")?;
-        let k = NonZeroU32::new(self.k).context("GOSSIP_K=0: at least 1")?;
-        let round_ms = self.round_ms;
+/// What the settings and the file of machines say.
+struct Setup {
+    settings: Settings,
+    me: Peer,
+    seeds: Addresses,
+    /// The content of machines.txt, if it is used.
+    machines: Option<Vec<Peer>>,
+    config: Config,
+}
+
+impl Setup {
+    fn read(environment: &Environment) -> anyhow::Result<Self> {
+        let settings: Settings = environment.read()?;
+        let machines = if settings.address.is_none() { machines::read()? } else { None };
+        let (me, seeds) = if let (Some(all), Some(name)) = (&machines, &settings.id) {
+            let in_file = |variable| format!("{variable} in {}", machines::FILE);
+            let me = find_machine(all, name).with_context(|| in_file("GOSSIP_ID"))?;
+            let seeds = machines::select(all, settings.peers.as_deref());
+            let seeds = seeds.with_context(|| in_file("GOSSIP_PEERS"))?.into_iter();
+            (
+                peer(me.id, &me.address),
+                seeds.map(|it| (it.id, it.address.as_str().into())).collect(),
+            )
+        } else if machines.is_some() {
+            // A placeholder until the node has asked for its name.
+            (peer(NodeId(1), DEFAULT_ADDRESS), Addresses::new())
+        } else {
+            let id = parse_id(settings.id.as_deref().unwrap_or("1")).context("GOSSIP_ID")?;
+            let peers = settings.peers.as_deref().unwrap_or_default().split(',').map(str::trim);
+            let seeds = parse_peers(peers.filter(|it| !it.is_empty())).context("GOSSIP_PEERS")?;
+            (peer(id, settings.address.as_deref().unwrap_or(DEFAULT_ADDRESS)), seeds)
+        };
+        let k = NonZeroU32::new(settings.k).context("GOSSIP_K=0: at least 1")?;
+        let round_ms = settings.round_ms;
         ensure!((1..=10_000).contains(&round_ms), "GOSSIP_ROUND_MS={round_ms}: 1 to 10,000");
-        Ok((me, peers, Config { k, round: Duration::from_millis(round_ms) }))
+        let config = Config { k, round: Duration::from_millis(round_ms) };
+        Ok(Self { settings, me, seeds, machines, config })
+    }
+
+    /// Like [`Self::read`], but asks what the course's program asks if the name is missing.
+    async fn ask(chassis: &mut Chassis) -> anyhow::Result<Self> {
+        let setup = Self::read(&chassis.environment)?;
+        let (Some(all), None) = (&setup.machines, &setup.settings.id) else { return Ok(setup) };
+        let prompt = Prompt::open(chassis);
+        let mut prompt = prompt.context("GOSSIP_ID: set it to a name in machines.txt")?;
+        let name = prompt.ask_machine("this machine", all).await?;
+        if setup.settings.peers.is_none() {
+            let peers = machines::ask_peers(&mut prompt, all, &name).await?;
+            chassis.environment.set("GOSSIP_PEERS", peers);
+        }
+        chassis.environment.set("GOSSIP_ID", name);
+        chassis.update_address(&NODE)?;
+        Self::read(&chassis.environment)
     }
 }
 
@@ -87,24 +139,32 @@ fn parse_peers<'a>(peers: impl Iterator<Item = &'a str>) -> anyhow::Result<Addre
     Ok(addresses)
 }
 
-async fn run(chassis: Chassis) -> anyhow::Result<()> {
-    let settings: Settings = chassis.environment.read()?;
-    let (node, seeds, config) = settings.check()?;
+async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
+    let Setup { settings, me, seeds, machines, config } = Setup::ask(&mut chassis).await?;
     let start = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let address = settings.address.as_str().into();
-    let me = MemberId { node, address, start: start.as_millis() as u64, renewal: 0 };
+    let (node, address) = (me.id, me.address.as_str().into());
+    // All machines of a file are one installation, whichever of them this node joins.
+    let named_nodes = machines
+        .clone()
+        .unwrap_or_else(|| seeds.iter().map(|(id, address)| peer(*id, address)).collect());
     let identity = Identity {
         system: "gossip",
         version: VERSION,
         cluster: settings.cluster,
-        me: peer(node, &settings.address),
-        seeds: Some(seeds.iter().map(|(id, address)| peer(*id, address)).collect()),
+        me,
+        seeds: Some(named_nodes),
     };
+    let me = MemberId { node, address, start: start.as_millis() as u64, renewal: 0 };
     let (inbox, receiver) = Inbox::new();
     let peers = Peers::new(&chassis, identity, inbox.clone());
     let service = Service::new(&chassis, inbox.clone(), peers.clone());
-    if settings.word_ms > 0 {
-        tokio::spawn(service.clone().send_words(Duration::from_millis(settings.word_ms)));
+    let word_ms = settings.word_ms.unwrap_or(if machines.is_some() { COURSE_WORD_MS } else { 0 });
+    if word_ms > 0 {
+        tokio::spawn(service.clone().send_words(Words::new(Duration::from_millis(word_ms))?));
+    }
+    if let Some(machines) = machines {
+        print(format_args!("node {} starts at {}", node.0, me.address));
+        tokio::spawn(service.print_texts(machines));
     }
     let services = Services::default().with(service.server()).with(peers.service());
     let protocol = Gossip::new(config, me, seeds, chassis::seed());

@@ -2,26 +2,24 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
+use chassis::course::{Words, print};
 use chassis::peers::{Peer, Peers};
 use chassis::status::invalid;
 use chassis::{Callers, Chassis, EffectHandler, Events, Inbox, Shutdown};
 use gossip_protocol::{
-    Gossip, KEY_LIMIT, Message, Notice, Request, Rumour, Spread, State, TEXT_LIMIT,
+    Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notice, Rejection, Request, Rumour, Spread, State,
+    TEXT_LIMIT,
 };
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_server::{GossipService, GossipServiceServer};
-use protocol::NodeId;
-use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use protocol::{NodeId, Ticket};
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 /// Rumours that wait for a slow watcher before it misses some.
 const WATCH_LIMIT: usize = 1_024;
-const WORDS: [&str; 8] = ["apple", "bridge", "cloud", "drum", "eagle", "forest", "glass", "honey"];
 
 /// The service of a node. Clones share the state.
 #[derive(Clone)]
@@ -39,6 +37,7 @@ struct Shared {
 /// The outcome of a request.
 enum Outcome {
     Published(Spread),
+    Rejected(Rejection),
     Read(Vec<Rumour>),
 }
 
@@ -51,12 +50,37 @@ fn stopping() -> Status {
     Status::unavailable("this node is stopping")
 }
 
+fn check_key(key: &str) -> Result<(), Status> {
+    match key.len() {
+        1..=KEY_LIMIT => Ok(()),
+        length => Err(invalid("key", format!("{length} bytes; 1 to {KEY_LIMIT}"))),
+    }
+}
+
+fn missing(key: &str) -> Status {
+    Status::not_found(format!("{key}: this node knows no such key"))
+}
+
+fn rejected(key: &str, rejection: Rejection) -> Status {
+    match rejection {
+        Rejection::UnknownKey => missing(key),
+        Rejection::MapFull => Status::failed_precondition(format!(
+            "{key}: the map has reached its limit of {MAP_LIMIT} keys, and deleted keys count; \
+             use a key that was set before, or stop all members to empty the map"
+        )),
+        Rejection::ClockExhausted => Status::failed_precondition(
+            "a member has used the greatest possible version; stop all members and start again",
+        ),
+    }
+}
+
 fn to_message(rumour: Rumour) -> pb::Rumour {
     pb::Rumour {
         version: format!("{:?}", rumour.version),
         author: rumour.version.1.0,
         key: rumour.key.map(|key| key.to_string()),
         text: rumour.text.to_string(),
+        deleted: rumour.deleted,
     }
 }
 
@@ -76,21 +100,65 @@ impl Service {
         GossipServiceServer::new(self.clone())
     }
 
-    /// Sends random words as a Poisson process: the pauses are exponentially distributed.
-    pub(crate) async fn send_words(self, mean: Duration) {
-        let mut random = StdRng::seed_from_u64(chassis::seed());
+    /// Sends random words, like the course's program.
+    pub(crate) async fn send_words(self, mut words: Words) {
+        let mut text = words.next().await;
         loop {
-            let pause = tokio::time::sleep(mean.mul_f64((1.0 - random.random::<f64>()).ln().abs()));
-            let word = WORDS[random.random_range(0..WORDS.len())];
-            self.0.callers.ask(|ticket| Request::Publish(ticket, None, word.into())).await;
-            pause.await;
+            let request = tonic::Request::new(pb::PublishRequest { key: None, text });
+            // The next pause begins at once, or the words would not be a Poisson process.
+            let (sent, next) = tokio::join!(self.publish(request), words.next());
+            if let Err(status) = sent {
+                print(format_args!("a word was not sent: {}", status.message()));
+            }
+            text = next;
+        }
+    }
+
+    /// Prints the texts that this node learns from now on, with the names of their authors.
+    pub(crate) fn print_texts(&self, machines: Vec<Peer>) -> impl Future<Output = ()> + use<> {
+        let mut learned = self.0.learned.subscribe();
+        async move {
+            loop {
+                match learned.recv().await {
+                    Ok(Rumour { version, key: None, text, .. }) => {
+                        let author = machines.iter().find(|machine| machine.id == version.1);
+                        let name = author.map_or(version.1.0.to_string(), |it| it.name.clone());
+                        print(format_args!("{text} <- {name}"));
+                    }
+                    Ok(_) => (),
+                    Err(broadcast::error::RecvError::Lagged(count)) => {
+                        print(format_args!("{count} were left out: too slow"));
+                    }
+                    Err(broadcast::error::RecvError::Closed) => return,
+                }
+            }
+        }
+    }
+
+    async fn write(
+        &self,
+        key: &str,
+        request: impl FnOnce(Ticket) -> Request,
+    ) -> Result<pb::PublishResponse, Status> {
+        match self.0.callers.ask(request).await {
+            Some(Outcome::Published(spread)) => Ok(pb::PublishResponse {
+                version: format!("{:?}", spread.version),
+                members: spread.members as u32,
+                reached: spread.reached.len() as u32,
+                rounds: spread.rounds(),
+                messages: spread.messages(),
+                half_us: spread.time_to_us(spread.members.div_ceil(2)),
+                all_us: spread.time_to_us(spread.members),
+            }),
+            Some(Outcome::Rejected(rejection)) => Err(rejected(key, rejection)),
+            Some(Outcome::Read(_)) | None => Err(stopping()),
         }
     }
 
     async fn read(&self, prefix: &str) -> Result<Vec<Rumour>, Status> {
         match self.0.callers.ask(|ticket| Request::Read(ticket, prefix.into())).await {
             Some(Outcome::Read(found)) => Ok(found),
-            Some(Outcome::Published(_)) | None => Err(stopping()),
+            Some(Outcome::Published(_) | Outcome::Rejected(_)) | None => Err(stopping()),
         }
     }
 }
@@ -108,6 +176,7 @@ impl EffectHandler<Gossip> for Service {
             Notice::Published(ticket, spread) => {
                 self.0.callers.settle(ticket, Outcome::Published(spread));
             }
+            Notice::Rejected(ticket, why) => self.0.callers.settle(ticket, Outcome::Rejected(why)),
             Notice::Read(ticket, found) => self.0.callers.settle(ticket, Outcome::Read(found)),
         }
     }
@@ -134,23 +203,20 @@ impl GossipService for Service {
         if text.len() > TEXT_LIMIT {
             return Err(invalid("text", format!("{} bytes; at most {TEXT_LIMIT}", text.len())));
         }
-        if let Some(length) = key.as_ref().map(String::len)
-            && !(1..=KEY_LIMIT).contains(&length)
-        {
-            return Err(invalid("key", format!("{length} bytes; 1 to {KEY_LIMIT}")));
-        }
-        let (key, text) = (key.map(Into::into), text.into());
-        let outcome = self.0.callers.ask(|ticket| Request::Publish(ticket, key, text)).await;
-        let Some(Outcome::Published(spread)) = outcome else { return Err(stopping()) };
-        Ok(Response::new(pb::PublishResponse {
-            version: format!("{:?}", spread.version),
-            members: spread.members as u32,
-            reached: spread.reached.len() as u32,
-            rounds: spread.rounds(),
-            messages: spread.messages(),
-            half_us: spread.time_to_us(spread.members.div_ceil(2)),
-            all_us: spread.time_to_us(spread.members),
-        }))
+        key.as_deref().map(check_key).transpose()?;
+        let publish = |ticket| Request::Publish(ticket, key.as_deref().map(Arc::from), text.into());
+        self.write(key.as_deref().unwrap_or_default(), publish).await.map(Response::new)
+    }
+
+    async fn delete(
+        &self,
+        request: tonic::Request<pb::DeleteRequest>,
+    ) -> Result<Response<pb::DeleteResponse>, Status> {
+        let key = request.into_inner().key;
+        check_key(&key)?;
+        let spread =
+            self.write(&key, |ticket| Request::Delete(ticket, key.as_str().into())).await?;
+        Ok(Response::new(pb::DeleteResponse { spread: Some(spread) }))
     }
 
     async fn get(
@@ -160,8 +226,7 @@ impl GossipService for Service {
         let key = request.into_inner().key;
         let mut found = self.read(&key).await?.into_iter();
         let entry = found.find(|rumour| rumour.key.as_deref() == Some(&*key)).map(to_message);
-        let missing = || Status::not_found(format!("{key}: this node knows no such key"));
-        Ok(Response::new(pb::GetResponse { entry: Some(entry.ok_or_else(missing)?) }))
+        Ok(Response::new(pb::GetResponse { entry: Some(entry.ok_or_else(|| missing(&key))?) }))
     }
 
     async fn list(

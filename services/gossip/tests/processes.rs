@@ -1,5 +1,8 @@
 //! Real nodes on loopback. `ensemble prove gossip` kills, freezes and cuts them off.
 
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use chassis::channel::Connector;
@@ -8,6 +11,8 @@ use gossip::client::{Client, MemberState};
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::wait::until;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::Command;
 
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -61,6 +66,36 @@ async fn second_node_with_an_id_ends_and_names_the_first() {
 }
 
 #[tokio::test]
+async fn nodes_of_machines_txt_ask_for_their_names_and_spread_words() {
+    let [one, two, three] = [(); 3].map(|()| free_address());
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(one.replace(':', "-"));
+    fs::create_dir_all(&directory).unwrap();
+    let machines = format!(r#"{{"l1": "{one}", "l2": "{two}", "l3": "{three}"}}"#);
+    fs::write(directory.join("machines.txt"), machines).unwrap();
+    fs::write(directory.join("words.txt"), "1\nquince\n").unwrap();
+    let start = async |arguments: &[&str], answers: &str, word_ms: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_gossip-node"));
+        command.args(arguments).current_dir(&directory).env("GOSSIP_WORD_MS", word_ms);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut node = command.kill_on_drop(true).spawn().unwrap();
+        node.stdin.take().unwrap().write_all(answers.as_bytes()).await.unwrap();
+        node
+    };
+    let mut first = start(&[], "l1\n0\n", "0").await;
+    let second = start(&[], "l2\n1\nl1\n", "100").await;
+    see(&[one.clone(), two.clone()], MemberState::Alive, 2).await;
+    let third = start(&["l3"], "", "0").await;
+    see(&[one, two, three], MemberState::Alive, 3).await;
+    let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
+    let word = async { while lines.next_line().await.unwrap().unwrap() != "quince <- l2" {} };
+    tokio::time::timeout(DEADLINE, word).await.expect("the word is printed");
+    for mut node in [first, second, third] {
+        node.kill().await.unwrap();
+    }
+    fs::remove_dir_all(directory).unwrap();
+}
+
+#[tokio::test]
 async fn wrong_input_is_named() {
     for (name, value, reason) in [
         ("GOSSIP_PEERS", "2=127.0.0.1", "127.0.0.1 is not HOST:PORT"),
@@ -77,6 +112,23 @@ async fn wrong_input_is_named() {
     let error = client(&address).publish(None, &"x".repeat(1_025)).await.expect_err("too long");
     let CallError::Rejected(status) = error else { panic!("{error}") };
     assert_eq!(status.message(), "text: 1025 bytes; at most 1024");
+}
+
+#[tokio::test]
+async fn full_map_names_its_limit() {
+    let address = free_address();
+    let _node = start(1, &address, &address);
+    let (client, mut writes) = (client(&address), tokio::task::JoinSet::new());
+    for key in (0..1_000).map(|number| number.to_string()) {
+        let client = client.clone();
+        writes.spawn(async move { client.publish(Some(&key), "").await.expect("there is room") });
+        if writes.len() == 50 {
+            writes.join_next().await.expect("a write").expect("it succeeds");
+        }
+    }
+    writes.join_all().await;
+    let error = Shell::new(&gossip::COMMANDS, &[address]).fail("set more text", 1).await;
+    assert!(error.contains("more: the map has reached its limit of 1000 keys"), "{error}");
 }
 
 #[tokio::test]
@@ -99,6 +151,15 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
         () = async { loop { shell.succeed("set mood good\x07").await; } } => unreachable!(),
     };
     assert!(watched.ends_with(": mood = good\\x07\n"), "{watched}");
+    let watched = tokio::select! {
+        watched = shell.run_until("watch motd", 1) => watched.text,
+        () = async { loop { shell.succeed("delete motd --node 1").await; } } => unreachable!(),
+    };
+    assert!(watched.ends_with("1: motd is deleted\n"), "{watched}");
+    assert_eq!(shell.fail("get motd --node 1", 3).await, "motd: no such key");
+    assert!(!shell.succeed("list --node 1").await.text.contains("motd"));
+    assert_eq!(shell.fail("delete none", 3).await, "none: no such key");
+    assert!(shell.fail("check --node 1", 2).await.starts_with("--node: "));
     prints("members", &format!("2     {}  alive", addresses[1])).await;
     let holds = async || shell.succeed("check --during 0.3").await.json[0][0]["holds"].as_bool();
     assert!(until(&nodes[0], holds).await);

@@ -8,7 +8,7 @@
 //! - Anti-entropy (Demers et al., 1987): each second a node compares what it knows with a random
 //!   member. This repairs what rumours miss, also after a cut or a restart.
 //! - `store`: the newest rumours. Those with a key form a replicated map in which the last writer
-//!   wins.
+//!   wins. A deleted key remains as a tombstone.
 //!
 //! All live members that can reach each other know the same in the end. Until then a reader may see
 //! an old value, and of two writes at the same time one is lost everywhere.
@@ -40,8 +40,11 @@ pub use self::spreading::{Forwarded, Reached, Report, Spread};
 use self::store::Store;
 pub use self::store::{Rumour, Version};
 
-/// The most rumours without a key, and the most keys.
+/// The most rumours without a key. A new one replaces the oldest.
 pub const STORE_LIMIT: usize = 1_000;
+/// A node that knows so many keys, with the deleted ones, creates no more. It still accepts those
+/// that others have created meanwhile, because their writes were acknowledged.
+pub const MAP_LIMIT: usize = 1_000;
 /// The most bytes of a text.
 pub const TEXT_LIMIT: usize = 1_024;
 /// The most bytes of a key.
@@ -148,6 +151,8 @@ pub enum Timer {
 pub enum Request {
     /// Spreads a text, under a key or not.
     Publish(Ticket, Option<Arc<str>>, Arc<str>),
+    /// Spreads a tombstone for a key.
+    Delete(Ticket, Arc<str>),
     /// Reads the keys that begin with a prefix.
     Read(Ticket, Arc<str>),
     /// The caller does not wait any more.
@@ -167,8 +172,21 @@ pub enum Notice {
     Learned(Rumour),
     /// A rumour has reached all members, or time is up.
     Published(Ticket, Spread),
+    /// A write has changed nothing.
+    Rejected(Ticket, Rejection),
     /// What was read.
     Read(Ticket, Vec<Rumour>),
+}
+
+/// Why a node rejects a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// The key is new, and the map has reached [`MAP_LIMIT`].
+    MapFull,
+    /// The key to delete has neither a value nor a tombstone.
+    UnknownKey,
+    /// A member has used the greatest possible time, so no write could win.
+    ClockExhausted,
 }
 
 /// What observers see.
@@ -178,8 +196,10 @@ pub struct View {
     pub members: BTreeMap<NodeId, MemberView>,
     /// The number of rumours without a key.
     pub rumours: usize,
-    /// The number of keys.
+    /// The number of keys with a value.
     pub keys: usize,
+    /// The number of deleted keys.
+    pub tombstones: usize,
     /// The hash of all versions, in hexadecimal. Members with the same hash know the same.
     pub hash: String,
     /// The latest version.
@@ -206,8 +226,7 @@ pub struct Gossip {
     random: StdRng,
     membership: Membership,
     spreading: Spreading,
-    rumours: Store,
-    map: Store,
+    store: Store,
     /// The Lamport clock. It begins with the time of the start, so that a restarted node does not
     /// repeat its versions.
     clock: u64,
@@ -229,8 +248,7 @@ impl Gossip {
             spreading: Spreading::new(me.node),
             membership: Membership::new(me, seeds, random.random()),
             random,
-            rumours: Store::new(STORE_LIMIT),
-            map: Store::new(STORE_LIMIT),
+            store: Store::default(),
         }
     }
 
@@ -242,13 +260,9 @@ impl Gossip {
         self
     }
 
-    /// All rumours that this node knows.
+    /// All rumours that this node knows, with the tombstones.
     pub fn rumours(&self) -> impl Iterator<Item = &Rumour> {
-        self.rumours.iter().chain(self.map.iter())
-    }
-
-    fn get(&self, version: Version) -> Option<&Rumour> {
-        self.rumours.get(version).or_else(|| self.map.get(version))
+        self.store.texts().chain(self.store.entries())
     }
 
     fn versions(&self) -> impl Iterator<Item = Version> {
@@ -268,8 +282,7 @@ impl Gossip {
 
     /// Returns false if the rumour is not new.
     fn learn(&mut self, rumour: &Rumour, out: &mut Outbox<Self>) -> bool {
-        let store = if rumour.key.is_some() { &mut self.map } else { &mut self.rumours };
-        let is_new = store.insert(rumour.clone());
+        let is_new = self.store.insert(rumour.clone());
         if is_new {
             self.clock = self.clock.max(rumour.version.0);
             out.notify(Notice::Learned(rumour.clone()));
@@ -279,21 +292,44 @@ impl Gossip {
 
     fn request(&mut self, now: Duration, request: Request, out: &mut Outbox<Self>) {
         match request {
-            Request::Publish(ticket, key, text) => {
-                let me = self.membership.me().node;
-                // The time of day orders writes whose authors cannot hear each other.
-                let time = self.membership.me().start + now.as_millis() as u64;
-                let version = Version(time.max(self.clock + 1), me);
-                let rumour = Rumour { version, key, text };
-                self.spreading.publish(now, ticket, version, out);
-                self.receive_rumours(now, me, vec![Forwarded { rumour, round: 0 }], out);
-            }
+            Request::Publish(ticket, key, text) => self.write(now, ticket, key, Some(text), out),
+            Request::Delete(ticket, key) => self.write(now, ticket, Some(key), None, out),
             Request::Read(ticket, prefix) => {
-                let found = self.map.with_prefix(&prefix).cloned().collect();
+                let found = self.store.with_prefix(&prefix).cloned().collect();
                 out.notify(Notice::Read(ticket, found));
             }
             Request::Forget(_) => (),
         }
+    }
+
+    /// Spreads a text, or without one a tombstone.
+    fn write(
+        &mut self,
+        now: Duration,
+        ticket: Ticket,
+        key: Option<Arc<str>>,
+        text: Option<Arc<str>>,
+        out: &mut Outbox<Self>,
+    ) {
+        let deleted = text.is_none();
+        let is_new_key = key.as_ref().is_some_and(|key| !self.store.has_key(key));
+        if is_new_key && deleted {
+            return out.notify(Notice::Rejected(ticket, Rejection::UnknownKey));
+        }
+        if is_new_key && self.store.entries().len() >= MAP_LIMIT {
+            return out.notify(Notice::Rejected(ticket, Rejection::MapFull));
+        }
+        // The write wins against all that this node has seen, whatever the clocks of the others.
+        let Some(next) = self.clock.checked_add(1) else {
+            return out.notify(Notice::Rejected(ticket, Rejection::ClockExhausted));
+        };
+        // The time of day orders writes whose authors cannot hear each other.
+        let time = self.membership.me().start + now.as_millis() as u64;
+        let me = self.membership.me().node;
+        let version = Version(time.max(next), me);
+        let rumour = Rumour { version, key, text: text.unwrap_or_default(), deleted };
+        self.spreading.publish(now, ticket, version, out);
+        self.receive_rumours(now, me, vec![Forwarded { rumour, round: 0 }], out);
     }
 
     /// Forwards new rumours to one member at once, and again in the next rounds.
@@ -343,7 +379,7 @@ impl Gossip {
         };
         let rumours = versions.filter_map(|version| {
             // A newer rumour may have replaced it.
-            let rumour = self.rumours.get(version).or_else(|| self.map.get(version))?.clone();
+            let rumour = self.store.get(version)?.clone();
             Some(Forwarded { round: self.spreading.forward(version)?, rumour })
         });
         out.send(to, Message::Rumours { rumours: rumours.collect() });
@@ -359,9 +395,16 @@ impl Gossip {
     fn repair(&self, other: NodeId, theirs: Vec<Version>, out: &mut Outbox<Self>) {
         let theirs = theirs.into_iter().collect::<BTreeSet<_>>();
         let mine = self.versions().collect::<BTreeSet<_>>();
-        let lacking = mine.difference(&theirs).filter_map(|version| self.get(*version));
-        let lacking = lacking.take(PAGE_LIMIT).cloned().collect();
-        let wanted = theirs.difference(&mine).take(PAGE_LIMIT).copied().collect();
+        // The newest come first: a page of old ones may hold only what the receiver has replaced,
+        // and would be sent again for ever.
+        let page = |has: &BTreeSet<Version>, lacks: &BTreeSet<Version>| {
+            let missing = has.iter().rev().filter(|version| !lacks.contains(version));
+            missing.take(PAGE_LIMIT).copied().collect::<Vec<_>>()
+        };
+        // Watchers see each page in the order of its versions.
+        let lacking = page(&mine, &theirs).into_iter().rev();
+        let lacking = lacking.filter_map(|version| self.store.get(version).cloned()).collect();
+        let wanted = page(&theirs, &mine).into_iter().rev().collect();
         out.send(other, Message::Repair { rumours: lacking, wanted });
     }
 
@@ -373,7 +416,8 @@ impl Gossip {
         out: &mut Outbox<Self>,
     ) {
         let found = wanted.into_iter().take(PAGE_LIMIT);
-        let found = found.filter_map(|version| self.get(version).cloned()).collect::<Vec<_>>();
+        let found =
+            found.filter_map(|version| self.store.get(version).cloned()).collect::<Vec<_>>();
         if !found.is_empty() {
             out.send(from, Message::Repair { rumours: found, wanted: Vec::new() });
         }
@@ -439,13 +483,15 @@ impl Protocol for Gossip {
         let members = iter::once((self.membership.me(), State::Alive)).chain(self.membership.all());
         let members =
             members.map(|(id, state)| (id.node, MemberView { address: id.address.clone(), state }));
+        let tombstones = self.store.entries().filter(|entry| entry.deleted).count();
         View {
             members: members.collect(),
-            rumours: self.rumours.len(),
-            keys: self.map.len(),
+            rumours: self.store.texts().len(),
+            keys: self.store.entries().len() - tombstones,
+            tombstones,
             hash: format!("{:016x}", self.hash()),
             clock: self.clock,
-            latest: self.rumours.iter().rev().take(LATEST_LIMIT).cloned().collect(),
+            latest: self.store.texts().rev().take(LATEST_LIMIT).cloned().collect(),
             spread: self.spreading.latest().cloned(),
         }
     }

@@ -6,7 +6,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
-use gossip_protocol::{Config, Gossip, MemberId, Notice, Request, Rumour, Spread, State};
+use gossip_protocol::{
+    Config, Gossip, MAP_LIMIT, MemberId, Notice, Rejection, Request, Rumour, Spread, State,
+};
 use protocol::{NodeId, Protocol as _, Ticket};
 use simulator::script::Scenario;
 use simulator::{FaultProfile, Simulator};
@@ -225,6 +227,113 @@ fn restarted_member_is_heard_although_its_clock_was_set_back() {
     for (_, gossip) in group.nodes() {
         assert!(gossip.rumours().map(|rumour| &*rumour.text).eq(["new"]));
     }
+}
+
+fn delete(group: &mut Simulator<Gossip>, node: u64, key: &str) {
+    group.request(NodeId(node), Request::Delete(Ticket(0), key.into()));
+}
+
+/// Runs for some seconds. Returns why writes were rejected.
+fn run(group: &mut Simulator<Gossip>, seconds: u32) -> Vec<Rejection> {
+    let mut rejections = Vec::new();
+    group.run_until(group.now() + SECOND * seconds, |_, step| {
+        for notice in step.notices {
+            if let Notice::Rejected(_, rejection) = notice {
+                rejections.push(rejection);
+            }
+        }
+    });
+    rejections
+}
+
+/// Asserts that all nodes know the same, with so many values and tombstones.
+#[track_caller]
+fn assert_maps(group: &Simulator<Gossip>, keys: usize, tombstones: usize) {
+    let hash = group.node(NodeId(1)).unwrap().view().hash;
+    for (node, gossip) in group.nodes() {
+        let view = gossip.view();
+        assert_eq!((view.keys, view.tombstones, &view.hash), (keys, tombstones, &hash), "{node}");
+    }
+}
+
+#[test]
+fn deleted_key_stays_deleted_when_a_forgotten_member_returns() {
+    let mut group = joined_group(1, 3);
+    publish(&mut group, 3, Some("key"), "old");
+    run(&mut group, 1);
+    group.partition([NodeId(3)]);
+    delete(&mut group, 1, "key");
+    // Neither newer keys, nor time, nor restarts remove the tombstone.
+    for number in 1..=MAP_LIMIT {
+        publish(&mut group, 1, Some(&number.to_string()), "");
+    }
+    assert_eq!(run(&mut group, 4_000), [Rejection::MapFull]);
+    for node in [1, 2].map(NodeId) {
+        group.crash(node);
+        group.start(node);
+        run(&mut group, 10);
+    }
+    assert_eq!(group.node(NodeId(3)).unwrap().view().keys, 1);
+    group.mend_every_cut();
+    run(&mut group, 20);
+    assert_maps(&group, MAP_LIMIT - 1, 1);
+    publish(&mut group, 3, Some("key"), "new");
+    delete(&mut group, 3, "other");
+    assert_eq!(run(&mut group, 5), [Rejection::UnknownKey]);
+    assert_maps(&group, MAP_LIMIT, 0);
+}
+
+#[test]
+fn halves_that_fill_the_map_lose_no_key() {
+    let mut group = joined_group(1, 2);
+    group.partition([NodeId(2)]);
+    for (node, number) in (0..=MAP_LIMIT).flat_map(|number| [(1, number), (2, number)]) {
+        publish(&mut group, node, Some(&format!("{node}/{number}")), "");
+    }
+    assert_eq!(run(&mut group, 10), [Rejection::MapFull; 2]);
+    group.mend_every_cut();
+    run(&mut group, 20);
+    publish(&mut group, 1, Some("more"), "");
+    assert_eq!(run(&mut group, 1), [Rejection::MapFull]);
+    assert_maps(&group, 2 * MAP_LIMIT, 0);
+}
+
+#[test]
+fn halves_that_each_delete_more_than_a_page_agree() {
+    let mut group = joined_group(1, 2);
+    for number in 0..600 {
+        publish(&mut group, 1, Some(&number.to_string()), "");
+    }
+    run(&mut group, 5);
+    group.partition([NodeId(2)]);
+    for number in 0..600 {
+        delete(&mut group, 1 + number % 2, &number.to_string());
+    }
+    run(&mut group, 10);
+    group.mend_every_cut();
+    run(&mut group, 20);
+    assert_maps(&group, 0, 600);
+}
+
+#[test]
+fn write_wins_against_a_member_whose_clock_is_a_century_ahead() {
+    let mut clocks = [1, 1, 100 * 365 * 86_400_000].into_iter();
+    let mut group = group(1, 3, move || clocks.next().expect("three starts"));
+    run(&mut group, 1);
+    for (node, text) in [(3, "future"), (1, "first"), (2, "second"), (3, "future"), (1, "last")] {
+        publish(&mut group, node, Some("key"), text);
+        run(&mut group, 1);
+        for (_, gossip) in group.nodes() {
+            assert!(gossip.rumours().map(|rumour| &*rumour.text).eq([text]), "{text}");
+        }
+    }
+}
+
+#[test]
+fn write_that_cannot_win_is_rejected() {
+    let mut group = group(1, 1, || u64::MAX);
+    publish(&mut group, 1, Some("key"), "text");
+    assert_eq!(run(&mut group, 1), [Rejection::ClockExhausted]);
 }
 
 /// Publishes a rumour in a group of `nodes`, in which a message takes as long as a round. Returns

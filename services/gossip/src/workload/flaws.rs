@@ -133,9 +133,11 @@ impl Model for Group {
         match notice {
             Notice::Up(other) => Some(format!("{node} sees that {other} is alive")),
             Notice::Down(other) => Some(format!("{node} takes {other} for dead")),
-            Notice::Address(..) | Notice::Learned(_) | Notice::Published(..) | Notice::Read(..) => {
-                None
-            }
+            Notice::Address(..)
+            | Notice::Learned(_)
+            | Notice::Published(..)
+            | Notice::Rejected(..)
+            | Notice::Read(..) => None,
         }
     }
 }
