@@ -6,6 +6,7 @@ use chassis::client::AnyNode;
 use clap::Parser;
 use command::bytes::shown;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
+use multicast_protocol::POST_LIMIT;
 use serde_json::{Value, json};
 
 use crate::PANEL;
@@ -118,6 +119,10 @@ async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> R
             rest.drain(..end);
             let lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);
             author.send(&lines.collect::<Vec<_>>()).await?;
+            if rest.len() > POST_LIMIT {
+                let problem = format!("a line of the input is longer than {POST_LIMIT} bytes");
+                return Err(Failure::new(problem).remedy("split it, for example with fold"));
+            }
             if input.is_empty() {
                 return Ok::<u64, Failure>(author.number);
             }

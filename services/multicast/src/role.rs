@@ -26,8 +26,9 @@ chassis::settings! {
         id: String = "",
         /// All nodes, `1=host:port,2=host:port,…`. Names end with a number.
         nodes: Option<String> = "",
-        /// A file with all nodes, `{"l1": "host:port", …}`, if MULTICAST_NODES is unset.
-        peers: String = "peers.json",
+        /// A file with all nodes, `{"l1": "host:port", …}`, instead of MULTICAST_NODES. The default
+        /// is `peers.json`.
+        peers: Option<String> = "",
         /// The name of the group. Nodes of other groups are rejected.
         group: String = "ensemble",
         /// The time between two heartbeats, in milliseconds.
@@ -59,14 +60,17 @@ pub static ROLES: &[&Role] = &[&NODE];
 
 /// Checks the settings. Returns this node, and all nodes.
 fn check_settings(settings: &Settings) -> anyhow::Result<(Peer, Vec<Peer>)> {
-    let (text, source) = match &settings.nodes {
-        Some(nodes) => (nodes.clone(), "MULTICAST_NODES"),
-        None => {
-            let file = &settings.peers;
+    let (text, source) = match (&settings.nodes, &settings.peers) {
+        (Some(_), Some(_)) => {
+            bail!("MULTICAST_NODES and MULTICAST_PEERS both name the nodes; set only one")
+        }
+        (Some(nodes), None) => (nodes.clone(), "MULTICAST_NODES"),
+        (None, file) => {
+            let file = file.as_deref().unwrap_or("peers.json");
             let text = std::fs::read_to_string(file).with_context(|| {
                 format!("{file}: write it, or set MULTICAST_NODES=1=host:port,2=host:port,…")
             })?;
-            (text, file.as_str())
+            (text, file)
         }
     };
     let nodes = parse_nodes(&text).with_context(|| source.to_owned())?;
@@ -180,16 +184,12 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     }
     let service = Service::new(&chassis, inbox.clone(), peers.clone());
     let services = service.add_to(Services::default().with(peers.service()));
-    let driver = drive(me.id, protocol, service.clone(), receiver, chassis.faults.clone());
+    let driver = drive(me.id, protocol, service, receiver, chassis.faults.clone());
     let rejected = peers.clone();
     let driver = async move {
         tokio::select! {
             ended = driver => ended,
             reason = rejected.rejected() => Err(reason),
-            () = service.replaced() => bail!(
-                "another process runs as this node: give each its own MULTICAST_ID, and set the \
-                 clock of this machine"
-            ),
         }
     };
     let named = move |name: &str| peers.named(name);

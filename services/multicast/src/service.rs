@@ -16,7 +16,7 @@ use proto::ensemble::multicast::v1::multicast_service_server::{
     MulticastService, MulticastServiceServer,
 };
 use protocol::{Input, NodeId};
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
@@ -43,7 +43,6 @@ struct Shared {
     last: watch::Sender<Stamp>,
     phase: watch::Sender<Phase>,
     is_ready: watch::Sender<bool>,
-    replaced: Notify,
     events: Events,
     shutdown: Shutdown,
 }
@@ -58,7 +57,6 @@ impl Service {
             last: watch::Sender::new(Stamp::ZERO),
             phase: watch::Sender::new(Phase::Joining),
             is_ready: watch::Sender::new(false),
-            replaced: Notify::new(),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
         }))
@@ -66,11 +64,6 @@ impl Service {
 
     pub(crate) fn add_to(&self, services: Services) -> Services {
         services.with_ready(MulticastServiceServer::new(self.clone()), self.0.is_ready.subscribe())
-    }
-
-    /// Waits until another process runs as this node.
-    pub(crate) async fn replaced(&self) {
-        self.0.replaced.notified().await;
     }
 
     fn answer(&self, author: u64, number: u64, delivered: bool) {
@@ -267,7 +260,10 @@ impl EffectHandler<Multicast> for Service {
                 phase.send_replace(new);
                 self.0.is_ready.send_replace(new == Phase::Member);
             }
-            Notice::Replaced => self.0.replaced.notify_one(),
+            Notice::Replaced => events.tell(
+                "another process has run as this node, so this one joins again: give each its own \
+                 MULTICAST_ID",
+            ),
         }
     }
 

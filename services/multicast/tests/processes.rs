@@ -6,6 +6,7 @@ use chassis::channel::Connector;
 use chassis::client::{AnyNode, CallError};
 use multicast::client::Client;
 use multicast::client::pb::get_status_response::Phase;
+use rustix::process::Signal;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::wait::until;
@@ -64,6 +65,28 @@ async fn twin_and_unlisted_node_are_rejected_with_the_reason() {
 }
 
 #[tokio::test]
+async fn member_joins_again_after_another_process_has_run_in_its_place() {
+    let group = Group::start().await;
+    let (member, client) = (&group.nodes[0], group.client(0));
+    client.author("ann").send(&["before".to_owned()]).await.expect("delivered");
+    member.signal(Signal::STOP);
+    let mut addresses = group.addresses.clone();
+    addresses[0] = free_address();
+    let twin = start_node(0, &addresses, &[]);
+    until(&twin, async || twin.log().contains("is a member").then_some(())).await;
+    drop(twin);
+    member.signal(Signal::CONT);
+    until(member, async || member.log().contains("has run as this node").then_some(())).await;
+    client.author("ann").send(&["after".to_owned()]).await.expect("delivered");
+    let (mut watch, mut texts) = (client.watch(10), Vec::new());
+    while texts.len() < 2 {
+        let posts = watch.next().await.expect("a batch").posts;
+        texts.extend(posts.into_iter().flat_map(|post| post.texts));
+    }
+    assert_eq!(texts, ["before", "after"]);
+}
+
+#[tokio::test]
 async fn minority_stops_and_says_why() {
     let mut group = Group::start().await;
     group.nodes.truncate(1);
@@ -94,7 +117,29 @@ async fn commands_chat_and_check() {
     group.client(0).author("\x1b[2J").send(&["a\nbob: b".to_owned()]).await.expect("delivered");
     let forged = shell.succeed("watch --count 4").await.text;
     assert!(forged.ends_with("\\x1b[2J: a\\nbob: b\n"), "{forged}");
+    shell.type_in(&"x".repeat(40_000));
+    let endless = shell.fail("chat ann", 1).await;
+    assert!(endless.contains("a line of the input is longer than"), "{endless}");
     let error = group.client(0).author("ann").send(&["x".repeat(40_000)]).await;
     let Err(CallError::Rejected(status)) = error else { panic!("{error:?}") };
     assert!(status.message().starts_with("texts: 40"), "{status}");
+}
+
+#[tokio::test]
+async fn node_generates_words() {
+    let addresses = [free_address()];
+    let _node = start_node(0, &addresses, &[("MULTICAST_WORD_MS", "10")]);
+    let shell = Shell::new(&multicast::COMMANDS, &addresses);
+    let watched = tokio::time::timeout(DEADLINE, shell.succeed("watch --count 3")).await;
+    let lines = watched.expect("words arrive").json;
+    let is_word = |text: &str| !text.is_empty() && text.chars().all(char::is_alphabetic);
+    let words = lines.iter().filter(|it| it["name"] == "1").filter_map(|it| it["text"].as_str());
+    assert_eq!(words.filter(|text| is_word(text)).count(), 3, "{lines:?}");
+}
+
+#[tokio::test]
+async fn list_and_file_of_nodes_exclude_each_other() {
+    let node = start_node(0, &[free_address()], &[("MULTICAST_PEERS", "peers.json")]);
+    let log = node.refused(DEADLINE).await;
+    assert!(log.contains("MULTICAST_NODES and MULTICAST_PEERS both"), "{log}");
 }

@@ -189,6 +189,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     );
     let services = service.services(Services::default());
     tokio::spawn(service.clone().transfer_leadership_on_shutdown());
+    tokio::spawn(service.clone().track_readiness());
     tokio::spawn(service.clone().record_identities());
     if !identity.is_founder() {
         let seeds = identity.founders.0.into_values().collect();

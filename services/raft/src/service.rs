@@ -72,8 +72,10 @@ struct Shared {
     metrics: Metrics,
     command_spans: CommandSpans,
     callers: Callers<Raft, Result<Outcome, Refusal>>,
-    /// Whether a leader is known. The store service is ready only then.
+    /// Whether a leader is known.
     has_leader: signal::Sender<bool>,
+    /// Whether the store service is ready: see `track_readiness`.
+    is_ready: signal::Sender<bool>,
     /// Committed configurations that `record_identities` has not processed yet.
     committed: signal::Sender<Vec<Arc<Configuration>>>,
     /// Whether a stopping node has finished its leadership transfer.
@@ -85,7 +87,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Service {
-    /// Creates the services. The receiver gets an error if the other members reject this node.
+    /// Creates the services. The receiver gets an error if the others reject this node at its start.
     pub(crate) fn new(
         chassis: &Chassis,
         inbox: Inbox<Raft>,
@@ -103,13 +105,14 @@ impl Service {
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
             has_leader: signal::Sender::new(false),
+            is_ready: signal::Sender::new(false),
             committed: signal::Sender::new(Vec::new()),
             leadership_transferred: signal::Sender::new(false),
         };
         (Self(Arc::new(shared)), rejected)
     }
 
-    /// Registers the services. The store is ready while a leader is known, the others always.
+    /// Registers the services. All but the store are always ready.
     pub(crate) fn services(&self, services: Services) -> Services {
         let raft = RaftServiceServer::new(self.clone());
         let store = StoreServiceServer::new(self.clone());
@@ -118,10 +121,26 @@ impl Service {
             .with(raft.max_decoding_message_size(PEER_MESSAGE_LIMIT))
             .with_ready(
                 store.max_decoding_message_size(CLIENT_MESSAGE_LIMIT),
-                self.0.has_leader.subscribe(),
+                self.0.is_ready.subscribe(),
             )
             .with(cluster)
             .with(course::server(self.clone()))
+    }
+
+    /// Keeps the store ready while a leader is known and most voters accept this node. A leader may
+    /// send heartbeats to a node whose answers it rejects.
+    pub(crate) async fn track_readiness(self) {
+        let mut has_leader = self.0.has_leader.subscribe();
+        let mut is_rejected = self.0.peers.is_rejected();
+        loop {
+            let now = *has_leader.borrow_and_update() & !*is_rejected.borrow_and_update();
+            self.0.is_ready.send_if_modified(|is_ready| std::mem::replace(is_ready, now) != now);
+            // Neither fails, because `self` keeps the senders.
+            tokio::select! {
+                _ = has_leader.changed() => (),
+                _ = is_rejected.changed() => (),
+            }
+        }
     }
 
     async fn submit(

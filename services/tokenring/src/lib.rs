@@ -6,6 +6,7 @@ mod checks;
 pub mod client;
 mod commands;
 mod machines;
+mod prompt;
 mod role;
 mod service;
 mod storage;

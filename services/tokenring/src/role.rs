@@ -1,31 +1,38 @@
 //! The role `tokenring-node`.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use chassis::course::{Prompt, find_machine, print};
 use chassis::peers::{Identity, Peer, Peers};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
-use protocol::NodeId;
-use tokenring_protocol::{Config, TokenRing};
-use tracing::warn;
+use tokenring_protocol::{Config, Member, TokenRing};
 
-use crate::machines;
+use crate::client::Client;
 use crate::service::Service;
 use crate::storage::Storage;
+use crate::{machines, prompt};
 
 /// Raise this when old nodes cannot understand the messages.
 const VERSION: u32 = 1;
+/// A machine that accepts no connection within this time does not run.
+const PROBE_DEADLINE: Duration = Duration::from_secs(1);
+/// The time limit of a command that is typed in the terminal.
+const COMMAND_DEADLINE: Duration = Duration::from_secs(10);
 
 chassis::settings! {
     /// The settings of a node.
     struct Settings from "TOKENRING_" {
-        /// Its name in the file of machines, such as `l1`.
-        id: String = "",
-        /// The next machine in the ring. The order of the file decides; this only checks it.
+        /// Its name in the file of machines, such as `l1`. If unset, the node asks in the terminal.
+        id: Option<String> = "",
+        /// The next machine in the ring. The order of the file decides, so it is an error if a
+        /// machine runs that stands between the two.
         next: Option<String> = "",
         /// File of machines, `{"l1": "host:port", …}`, or the same as a list: `l1=host:port,…`.
-        /// The order must be the same everywhere: add new machines at the end.
+        /// The order must be the same everywhere: add new machines at the end. With a file, the
+        /// node prints the token, and reads `start`, `lock` and `unlock` from standard input.
         machines: String = "machines.txt",
         /// Folder of the last round's number, which lets a restarted node use no number twice.
         directory: String = "tokenring-data",
@@ -46,10 +53,7 @@ pub static NODE: Role = Role {
     about: "A node of a token ring, which gives one caller at a time the lock.",
     variables: (Settings::PREFIX, Settings::VARIABLES),
     arguments: &["TOKENRING_ID", "TOKENRING_NEXT"],
-    address: |environment| {
-        let (_, config) = config(environment)?;
-        chassis::resolve(&config.ring[&config.me].address, "this node")
-    },
+    address,
     other_addresses: |_| Ok(Vec::new()),
     start: |chassis| Box::pin(node(chassis)),
 };
@@ -57,23 +61,29 @@ pub static NODE: Role = Role {
 /// All roles of this system.
 pub static ROLES: &[&Role] = &[&NODE];
 
-fn config(environment: &Environment) -> anyhow::Result<(Settings, Config)> {
-    let settings: Settings = environment.read()?;
-    let ring = machines::read(&settings.machines).context("TOKENRING_MACHINES")?;
-    let names = || ring.values().map(|member| &*member.name).collect::<Vec<_>>().join(", ");
-    let named = |name: &str, variable| {
-        let found = ring.iter().find(|(_, member)| member.name == name).map(|(id, _)| *id);
-        found.with_context(|| format!("{variable}={name}: the machines are {}", names()))
-    };
-    let me = named(&settings.id, "TOKENRING_ID")?;
-    if let Some(next) = &settings.next {
-        let next = named(next, "TOKENRING_NEXT")?;
-        let follows = |id: NodeId| ring.range(id..).nth(1).or(ring.iter().next());
-        if follows(me).is_some_and(|(id, _)| *id != next) {
-            warn!(next = settings.next, "the ring goes in the order of the file of machines");
-        }
+fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
+    let (settings, machines) = read_settings(environment)?;
+    if settings.id.is_none() && environment.get("CHASSIS_TIED") != Some("on") {
+        // The node asks for its name before it listens.
+        return Ok(([127, 0, 0, 1], 0).into());
     }
-    let Settings { beat_ms, patience_ms, grace_ms, .. } = settings;
+    let config = config(&settings, &machines)?;
+    chassis::resolve(&config.ring[&config.me].address, "this node")
+}
+
+fn read_settings(environment: &Environment) -> anyhow::Result<(Settings, Vec<Peer>)> {
+    let settings: Settings = environment.read()?;
+    let machines = machines::read(&settings.machines).context("TOKENRING_MACHINES")?;
+    Ok((settings, machines))
+}
+
+fn config(settings: &Settings, machines: &[Peer]) -> anyhow::Result<Config> {
+    let name = settings.id.as_ref().context("TOKENRING_ID: not set; see `--help`")?;
+    let me = find_machine(machines, name).with_context(|| format!("TOKENRING_ID={name}"))?.id;
+    if let Some(next) = &settings.next {
+        find_machine(machines, next).with_context(|| format!("TOKENRING_NEXT={next}"))?;
+    }
+    let Settings { beat_ms, patience_ms, grace_ms, .. } = *settings;
     ensure!((10..=60_000).contains(&beat_ms), "TOKENRING_BEAT_MS={beat_ms}: 10 to 60,000");
     ensure!(
         (3 * beat_ms..=600_000).contains(&patience_ms),
@@ -85,29 +95,70 @@ fn config(environment: &Environment) -> anyhow::Result<(Settings, Config)> {
         "TOKENRING_GRACE_MS={grace_ms}: TOKENRING_PATIENCE_MS at most"
     );
     let [beat, patience, grace] = [beat_ms, patience_ms, grace_ms].map(Duration::from_millis);
-    Ok((settings, Config { me, ring, beat, patience, grace }))
+    let member = |it: &Peer| (it.id, Member { name: it.name.clone(), address: it.address.clone() });
+    Ok(Config { me, ring: machines.iter().map(member).collect(), beat, patience, grace })
+}
+
+/// Asks for the names that are not set, like the course's program. Returns the terminal, unless
+/// the node was started with a name and a list of machines, as in a container.
+async fn open_prompt(chassis: &mut Chassis) -> anyhow::Result<Option<Prompt>> {
+    let (settings, machines) = read_settings(&chassis.environment)?;
+    if settings.id.is_some() {
+        return Ok(machines::is_file(&settings.machines).then(|| Prompt::open(chassis)).flatten());
+    }
+    let Some(mut prompt) = Prompt::open(chassis) else { return Ok(None) };
+    let name = prompt.ask_machine("Name of this machine", &machines).await;
+    chassis.environment.set("TOKENRING_ID", name.context("TOKENRING_ID")?);
+    if settings.next.is_none() {
+        let next = prompt.ask("Name of the next machine").await?;
+        chassis.environment.set("TOKENRING_NEXT", next);
+    }
+    chassis.update_address(&NODE)?;
+    Ok(Some(prompt))
+}
+
+/// Fails if the token would not go from `me` to `next`. It skips machines that do not run, so a
+/// ring may consist of a part of the file.
+async fn check_next(chassis: &Chassis, all: &[Peer], me: &Peer, next: &str) -> anyhow::Result<()> {
+    let after_me = all.iter().cycle().skip_while(|it| it.id != me.id).skip(1);
+    for Peer { name, address, .. } in after_me.take_while(|it| it.name != next && it.id != me.id) {
+        if chassis.connector.connect(address, PROBE_DEADLINE).await.is_ok() {
+            bail!(
+                "TOKENRING_NEXT={next}: the token goes in the order of the machines, so first to \
+                 {name}, which runs at {address}; name {name}, or change the order on all machines"
+            );
+        }
+    }
+    Ok(())
 }
 
 async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
-    let (settings, config) = config(&chassis.environment)?;
+    let prompt = open_prompt(&mut chassis).await?;
+    let (settings, machines) = read_settings(&chassis.environment)?;
+    let config = config(&settings, &machines)?;
+    let Member { name, address } = config.ring[&config.me].clone();
+    let me = Peer { id: config.me, name: name.clone(), address };
+    if let Some(next) = &settings.next {
+        check_next(&chassis, &machines, &me, next).await?;
+    }
     // A stopped node still hands the token over.
     let stop = std::mem::take(&mut chassis.shutdown);
-    let Settings { id: name, directory, ring: cluster, .. } = settings;
+    let Settings { directory, ring: cluster, .. } = settings;
     let opened = Storage::open(Path::new(&directory), &name);
     let (storage, round) = opened.context("TOKENRING_DIRECTORY")?;
     let (inbox, receiver) = Inbox::new();
-    let address = config.ring[&config.me].address.clone();
-    let me = Peer { id: config.me, name: name.clone(), address };
-    let seeds = config.ring.iter().map(|(id, member)| Peer {
-        id: *id,
-        name: member.name.clone(),
-        address: member.address.clone(),
-    });
-    let seeds = Some(seeds.collect());
+    let prints_token = prompt.is_some();
+    if let Some(prompt) = prompt {
+        print(format_args!("Running on {name}@{}. Type start, lock or unlock.", me.address));
+        let address = std::slice::from_ref(&me.address);
+        let client = Client::new(chassis.connector.clone(), address, COMMAND_DEADLINE)?;
+        tokio::spawn(prompt::run(prompt, client));
+    }
+    let seeds = Some(machines);
     let identity = Identity { system: "tokenring", version: VERSION, cluster, me, seeds };
     let peers = Peers::new(&chassis, identity, inbox.clone());
-    let ring = config.ring.clone();
-    let service = Service::new(inbox.clone(), peers.clone(), storage, chassis.events.clone(), ring);
+    let (ring, events) = (config.ring.clone(), chassis.events.clone());
+    let service = Service::new(inbox.clone(), peers.clone(), storage, events, ring, prints_token);
     tokio::spawn(service.clone().leave_on_shutdown(stop, chassis.shutdown.clone()));
     let services = service.add_to(Services::default());
     let (me, protocol) = (config.me, TokenRing::new(config, round.as_slice()));

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use chassis::course::print;
 use chassis::peers::{Peer, Peers};
 use chassis::status::{exhausted, invalid, status_with_reason};
 use chassis::{Callers, EffectHandler, Events, Inbox, Services, Shutdown, time_left};
@@ -35,6 +36,8 @@ struct Shared {
     storage: Storage,
     events: Events,
     ring: Mutex<Ring>,
+    /// Whether to print each arrival of the token, like the course's program.
+    prints_token: bool,
     /// The greatest number of a lock that was held here and has ended.
     ended: watch::Sender<Number>,
 }
@@ -46,11 +49,12 @@ impl Service {
         storage: Storage,
         events: Events,
         ring: Ring,
+        prints_token: bool,
     ) -> Self {
         let callers = Callers::new(inbox.clone(), Request::Cancel);
         let (ring, ended) = (ring.into(), watch::Sender::default());
-        let service =
-            Self(Arc::new(Shared { inbox, callers, peers, storage, events, ring, ended }));
+        let shared = Shared { inbox, callers, peers, storage, events, ring, prints_token, ended };
+        let service = Self(Arc::new(shared));
         service.link_ring();
         service
     }
@@ -131,6 +135,9 @@ impl EffectHandler<TokenRing> for Service {
                 return self.link_ring();
             }
             Notice::Event(Event::Received(number)) => {
+                if self.0.prints_token {
+                    print(format_args!("Token: {number}."));
+                }
                 return tracing::debug!(%number, "received the token");
             }
             Notice::Event(Event::Created(number)) => format!("created token {number}"),

@@ -1,6 +1,7 @@
 //! Real nodes on loopback: how they join, leave and restart, and what bad input does. `ensemble
 //! prove tokenring` kills, freezes and cuts them off while callers take turns.
 
+use std::io::Write as _;
 use std::time::Duration;
 
 use chassis::channel::Connector;
@@ -162,6 +163,50 @@ async fn invalid_settings_are_rejected_with_the_reason() {
         let log = ring.start_node(0, &others).refused(DEADLINE).await;
         assert!(log.contains(reason), "{log}");
     }
+}
+
+#[tokio::test]
+async fn next_machine_must_be_the_next_one_that_runs() {
+    let mut ring = Ring::start(1);
+    ring.client(0).start().await.expect("it runs");
+    ring.addresses.extend([free_address(), free_address()]);
+    let log = ring.start_node(1, &[("TOKENRING_NEXT", "l2")]).refused(DEADLINE).await;
+    assert!(log.contains("TOKENRING_NEXT=l2: ") && log.contains("first to l1"), "{log}");
+    let _skips_l3 = ring.start_node(1, &[("TOKENRING_NEXT", "l1")]);
+    ring.client(1).lock(&terms()).await.expect("locked");
+}
+
+#[tokio::test]
+async fn node_asks_for_its_name_and_takes_commands_in_the_terminal() {
+    let mut ring = Ring::start(0);
+    ring.addresses = vec![free_address(), free_address()];
+    let patience = ("TOKENRING_PATIENCE_MS", "10000");
+    ring.nodes.push(ring.start_node(1, &[patience]));
+    let file = ring.folder.path().join("machines.txt");
+    let machines = format!(r#"{{"l1": "{}", "l2": "{}"}}"#, ring.addresses[0], ring.addresses[1]);
+    std::fs::write(&file, machines).expect("written");
+    let variables = [
+        ("CHASSIS_TIED", "off"),
+        ("TOKENRING_MACHINES", file.to_str().expect("a name")),
+        ("TOKENRING_DIRECTORY", ring.folder.path().to_str().expect("a name")),
+        patience,
+    ];
+    let mut node = Process::start(env!("CARGO_BIN_EXE_tokenring-node"), variables);
+    let mut input = node.child.stdin.take().expect("a pipe");
+    let mut type_in = async |lines: &str, answer: &str| {
+        writeln!(input, "{lines}").expect("it reads");
+        until(&node, async || node.log().contains(answer).then_some(())).await;
+    };
+    type_in("l1\nl2", "linked").await;
+    type_in("start", "there is a token").await;
+    type_in("open", "open: no such command").await;
+    type_in("", "Token: ").await;
+    type_in("lock", "locked with the number").await;
+    let short = Terms { wait: Duration::from_millis(200), ..terms() };
+    let late = ring.client(1).lock(&short).await;
+    assert!(matches!(late, Err(LockError::Late)), "{late:?}");
+    type_in("unlock", "unlocked").await;
+    ring.client(1).lock(&terms()).await.expect("it is free");
 }
 
 #[tokio::test]

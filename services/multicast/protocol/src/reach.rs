@@ -6,7 +6,8 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox};
 
 use crate::Multicast;
-use crate::vocabulary::{Incarnations, Notice, ViewId};
+use crate::views::View;
+use crate::vocabulary::{Incarnations, Notice, Phase, ViewId};
 
 /// What another node has said.
 #[derive(Debug)]
@@ -73,7 +74,7 @@ impl Multicast {
     }
 
     /// Learns about restarts. If this node itself is known with a later start, then its clock was
-    /// set back before a restart, or another process uses its name.
+    /// set back before a restart, or another process has used its name.
     pub(crate) fn learn(&mut self, incarnations: &Incarnations, out: &mut Outbox<Self>) {
         for (node, theirs) in incarnations {
             if !self.config.nodes.contains(node) {
@@ -85,11 +86,21 @@ impl Multicast {
             }
             *ours = *theirs;
             if *node == self.config.me {
-                match self.view.id {
-                    ViewId::NONE => *ours += 1,
-                    _ => out.notify(Notice::Replaced),
+                *ours = theirs.saturating_add(1);
+                if self.view.id != ViewId::NONE {
+                    self.rejoin(out);
                 }
             }
         }
+    }
+
+    /// Goes on like a restarted node, because it does not know what the other process has promised
+    /// in its name. What it has delivered stays valid.
+    fn rejoin(&mut self, out: &mut Outbox<Self>) {
+        (self.view, self.promised, self.change) = (View::NONE, ViewId::NONE, None);
+        self.pending.clear();
+        out.notify(Notice::Replaced);
+        self.set_phase(Phase::Joining, out);
+        self.reject_unanswered(out);
     }
 }

@@ -267,7 +267,7 @@ pub enum Notice {
     Rejected(u64, u64),
     /// The node has another state.
     Changed(Phase),
-    /// Another process runs as the same node.
+    /// Another process has run as the same node. This one has left its view, and joins again.
     Replaced,
 }
 

@@ -4,32 +4,43 @@
 //! contact and rejects another identity under the same id, because that node has lost the votes and
 //! entries that this one counted on. Removed members are forgotten, so they may rejoin with new
 //! data.
+//!
+//! A node that most voters reject ends only if it has just started. A running member never exits on
+//! another node's word: the addresses of its peers may belong to another cluster by now.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use chassis::channel::{Channel, Connector};
-use chassis::{Chassis, Inbox, Link, Outgoing, Traffic};
+use chassis::{Chassis, Events, Inbox, Link, Outgoing, Traffic};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;
 use protocol::{Input, NodeId};
 use raft_protocol::{Configuration, Message, Raft};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
-use tracing::{error, warn};
+use tracing::warn;
 
 use super::refusal::status_with_reason;
 use super::{Node, lock};
 use crate::wire;
 
 const FROM: &str = "ensemble-from";
+const TO: &str = "ensemble-to";
 const ADDRESS: &str = "ensemble-address";
 const CLUSTER: &str = "ensemble-cluster";
 const FOUNDERS: &str = "ensemble-founders";
 const IDENTITY: &str = "ensemble-identity";
 const NON_MEMBERS_LIMIT: usize = 16;
+/// How long after its start a rejected node may end.
+const START_PERIOD: Duration = Duration::from_secs(10);
+/// A link that is open for this long counts as accepted, because only a rejection is answered.
+const ACCEPTED_AFTER: Duration = Duration::from_secs(1);
 
 /// What the links of this node share: the headers with which it opens them, and who rejects them.
 struct LocalNode {
@@ -41,7 +52,11 @@ struct LocalNode {
     /// The other voters.
     voters: Mutex<BTreeSet<NodeId>>,
     rejected_by: Mutex<BTreeSet<NodeId>>,
-    /// Stops this node.
+    /// Whether most of the other voters reject this node.
+    is_rejected: watch::Sender<bool>,
+    events: Events,
+    started: Instant,
+    /// Stops this node. It is gone once a link has ended without a rejection.
     reject: Mutex<Option<oneshot::Sender<anyhow::Error>>>,
 }
 
@@ -98,6 +113,9 @@ impl Peers {
             identity: node.storage.identity(),
             voters: Mutex::default(),
             rejected_by: Mutex::default(),
+            is_rejected: watch::Sender::new(false),
+            events: chassis.events.clone(),
+            started: Instant::now(),
             reject: Mutex::new(Some(reject)),
         };
         let peers = Self {
@@ -114,6 +132,11 @@ impl Peers {
 
     pub(super) fn connector(&self) -> Connector {
         self.connector.clone()
+    }
+
+    /// Whether most of the other voters reject this node.
+    pub(super) fn is_rejected(&self) -> watch::Receiver<bool> {
+        self.local.is_rejected.subscribe()
     }
 
     pub(super) fn address(&self, node: NodeId) -> Option<String> {
@@ -194,8 +217,16 @@ impl Peers {
         let open = move |channel: Channel, outgoing: Outgoing<pb::LinkRequest>| {
             let local = local.clone();
             async move {
-                let request = local.link_request(outgoing)?;
-                let ended = RaftServiceClient::new(channel).link(request).await.map(drop);
+                let request = local.link_request(to, outgoing)?;
+                let mut client = RaftServiceClient::new(channel);
+                let mut call = pin!(async { client.link(request).await.map(drop) });
+                let ended = match timeout(ACCEPTED_AFTER, &mut call).await {
+                    Ok(ended) => ended,
+                    Err(_) => {
+                        local.record_rejection(to, None);
+                        call.await
+                    }
+                };
                 local.record_end(to, &ended);
                 ended
             }
@@ -271,6 +302,16 @@ impl Peers {
             );
             return Err(refuse("OTHER_FOUNDERS", message));
         }
+        // The sender counts the answers as those of the node that it has dialled.
+        if let Ok(to) = text(TO)
+            && to != self.local.me.0.to_string()
+        {
+            let (address, me) = (&self.local.address, self.local.me.0);
+            let message = format!(
+                "{address} is the address of node {me}, not {to}; all nodes need the same members"
+            );
+            return Err(refuse("OTHER_NODE", message));
+        }
         // The identity of a node that is not a member is not recorded, because nothing depends on
         // its votes and entries. If it becomes a member while it is linked,
         // `Service::record_identities` records it.
@@ -325,11 +366,13 @@ fn founders(founders: &BTreeSet<NodeId>) -> String {
 impl LocalNode {
     fn link_request(
         &self,
+        to: NodeId,
         outgoing: Outgoing<pb::LinkRequest>,
     ) -> Result<Request<Outgoing<pb::LinkRequest>>, Status> {
         let mut request = Request::new(outgoing);
         for (name, value) in [
             (FROM, self.me.0.to_string()),
+            (TO, to.0.to_string()),
             (ADDRESS, self.address.clone()),
             (CLUSTER, self.cluster.clone()),
             (FOUNDERS, self.founders.clone()),
@@ -342,29 +385,42 @@ impl LocalNode {
         Ok(request)
     }
 
-    /// Records whether a peer has rejected a link, and stops this node if most of the other voters
-    /// reject it.
+    /// Records how a link has ended.
     fn record_end(&self, peer: NodeId, ended: &Result<(), Status>) {
-        let mut rejected_by = lock(&self.rejected_by);
         let rejection = ended.as_ref().err();
         let rejection = rejection.filter(|status| status.code() == Code::FailedPrecondition);
-        let Some(status) = rejection else {
-            rejected_by.remove(&peer);
-            return;
+        if let Some(status) = rejection {
+            let reason = status.get_details_error_info().map(|info| info.reason);
+            warn!(by = peer.0, reason, message = status.message(), "rejected by a peer");
+        }
+        if rejection.is_none() || self.started.elapsed() > START_PERIOD {
+            lock(&self.reject).take();
+        }
+        self.record_rejection(peer, rejection.map(Status::message));
+    }
+
+    /// Records why a peer rejects this node, or that it does not. If most of the other voters do,
+    /// a node that has just started stops, and any other reports it.
+    fn record_rejection(&self, peer: NodeId, why: Option<&str>) {
+        let mut rejected_by = lock(&self.rejected_by);
+        match why {
+            Some(_) => rejected_by.insert(peer),
+            None => rejected_by.remove(&peer),
         };
-        rejected_by.insert(peer);
-        let info = status.get_details_error_info();
-        let reason = info.map(|info| info.reason).unwrap_or_default();
-        let message = status.message();
-        warn!(by = peer.0, reason, message, "rejected by a peer");
         let voters = lock(&self.voters);
-        if 2 * rejected_by.intersection(&voters).count() > voters.len()
-            && let Some(reject) = lock(&self.reject).take()
-        {
-            let me = self.me.0;
-            error!(reason, "rejected by most peers");
+        let is_rejected = 2 * rejected_by.intersection(&voters).count() > voters.len();
+        if self.is_rejected.send_replace(is_rejected) == is_rejected {
+            return;
+        }
+        if !is_rejected {
+            return self.events.tell("is no longer rejected by most voters");
+        }
+        let (me, why) = (self.me.0, why.unwrap_or("see the warnings in its log"));
+        if let Some(reject) = lock(&self.reject).take() {
             // An error means that the process is exiting anyway.
-            let _ = reject.send(anyhow::anyhow!("the other nodes reject node {me}: {message}"));
+            let _ = reject.send(anyhow::anyhow!("the other nodes reject node {me}: {why}"));
+        } else {
+            self.events.tell(&format!("is not ready, because most voters reject it: {why}"));
         }
     }
 }

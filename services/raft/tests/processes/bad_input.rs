@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chassis::channel::{Channel, Connector};
+use chassis::health;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;
 use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
@@ -10,6 +11,7 @@ use tonic::{Code, Request};
 
 use crate::cluster::{Cluster, NODE, PATIENT, TEST_TIMEOUT, put};
 use testing::process::{Process, free_address};
+use testing::wait::until;
 
 async fn channel(cluster: &Cluster, id: u64) -> Channel {
     Connector::new(None).connect(cluster.address(id), TEST_TIMEOUT).await.unwrap()
@@ -151,4 +153,50 @@ async fn second_node_with_the_same_id_does_not_start() {
     variables.insert("CHASSIS_LISTEN".into(), "127.0.0.1:0".into());
     let output = Process::start(NODE, &variables).refused(TEST_TIMEOUT).await;
     assert!(output.contains("runs twice"), "{output}");
+}
+
+#[tokio::test]
+async fn node_with_swapped_addresses_of_its_peers_does_not_start() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.kill(1);
+    let mut variables = cluster.variables(1);
+    let [one, two, three] = [1, 2, 3].map(|id| cluster.address(id));
+    variables.insert("RAFT_MEMBERS".into(), format!("1={one},2={three},3={two}"));
+    let other = cluster.folder.path().join("other");
+    variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
+    variables.insert("CHASSIS_LISTEN".into(), "127.0.0.1:0".into());
+    let output = Process::start(NODE, &variables).refused(TEST_TIMEOUT).await;
+    assert!(output.contains(&format!("{two} is the address of node 2, not 3")), "{output}");
+}
+
+#[tokio::test]
+async fn member_outlasts_another_cluster_at_the_addresses_of_its_peers() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let member = cluster.leader().await;
+    let others = cluster.ids().into_iter().filter(|id| *id != member).collect::<Vec<_>>();
+    let members = others.iter().map(|id| format!("{id}={}", cluster.address(*id)));
+    let members = members.collect::<Vec<_>>().join(",");
+    let mut strangers = Vec::new();
+    for id in &others {
+        cluster.kill(*id);
+        let mut variables = cluster.variables(*id);
+        variables.insert("RAFT_CLUSTER".into(), "other".into());
+        variables.insert("RAFT_MEMBERS".into(), members.clone());
+        variables.get_mut("RAFT_DIRECTORY").unwrap().push_str("-other");
+        strangers.push(variables);
+    }
+    let strangers = strangers.iter().map(|it| Process::start(NODE, it)).collect::<Vec<_>>();
+    let address = cluster.address(member).parse().unwrap();
+    let is_ready = async || {
+        let status = health::check(address, None, "ensemble.raft.v1.StoreService", TEST_TIMEOUT);
+        matches!(status.await.unwrap(), health::Status::Serving)
+    };
+    let node = &cluster.nodes[&member];
+    let report = "is not ready, because most voters reject it: this is cluster";
+    until(node, async || (node.log().contains(report) && !is_ready().await).then_some(())).await;
+    drop(strangers);
+    for id in others {
+        cluster.run(id);
+    }
+    until(&cluster.nodes[&member], async || is_ready().await.then_some(())).await;
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use multicast_protocol::{
-    Clock, DoViewChange, Heartbeat, Incarnations, Message, Multicast, Stamp, ViewId,
+    Clock, DoViewChange, Heartbeat, Incarnations, Message, Multicast, Phase, Stamp, ViewId,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol as _};
 
@@ -49,9 +49,9 @@ fn proposal(incarnation: u64) -> (Multicast, ViewId) {
     panic!("all nodes hear each other");
 }
 
-/// Whether n1 starts its view after n2 and n3 have agreed, each with the incarnations of both that
-/// it knows.
-fn starts_view(answers: [[u64; 2]; 2]) -> bool {
+/// n1 after n2 and n3 have agreed to its view, each with the incarnations of both that it knows,
+/// and whether it has started the view.
+fn answered(answers: [[u64; 2]; 2]) -> (Multicast, bool) {
     let (mut node, view) = proposal(10);
     let mut starts = false;
     for (from, [second, third]) in ALL[1..].iter().zip(answers) {
@@ -66,11 +66,12 @@ fn starts_view(answers: [[u64; 2]; 2]) -> bool {
         let messages = receive(&mut node, *from, Message::DoViewChange(state));
         starts |= messages.iter().any(|message| matches!(message, Message::StartView(_)));
     }
-    starts
+    (node, starts)
 }
 
 #[test]
 fn answers_from_before_a_restart_do_not_count() {
+    let starts_view = |answers| answered(answers).1;
     assert!(starts_view([[10, 10], [10, 10]]));
     // n3 knows that n2 has restarted since its answer.
     assert!(!starts_view([[10, 10], [20, 10]]));
@@ -81,4 +82,22 @@ fn answers_from_before_a_restart_do_not_count() {
 #[test]
 fn restarted_leader_does_not_reuse_a_view() {
     assert_ne!(proposal(10).1, proposal(20).1);
+}
+
+#[test]
+fn replaced_member_counts_as_restarted() {
+    let (mut node, _) = answered([[10, 10], [10, 10]]);
+    let view = node.view_id();
+    assert_eq!(node.view().phase, Phase::Member);
+    let heartbeat = Heartbeat {
+        number: 3,
+        incarnations: known([20, 10, 10]),
+        hears: BTreeSet::from(ALL),
+        view,
+        promised: view,
+        packet: None,
+    };
+    receive(&mut node, ALL[1], Message::Heartbeat(heartbeat));
+    assert_eq!((node.view().phase, node.view_id()), (Phase::Joining, ViewId::NONE));
+    assert!(node.incarnation() > 20);
 }

@@ -1,0 +1,47 @@
+//! The commands `start`, `lock` and `unlock` in the terminal of a node, as in the course's program.
+
+use chassis::course::{Prompt, print};
+
+use crate::client::{Client, Terms};
+
+/// Executes commands until the input ends, which releases the lock.
+pub(crate) async fn run(mut prompt: Prompt, client: Client) {
+    while wait_for("lock", &mut prompt, &client).await {
+        print("waiting for the token");
+        match hold(&mut prompt, &client).await {
+            Ok(()) => print("unlocked"),
+            Err(error) => print(format_args!("not locked: {error:#}")),
+        }
+    }
+}
+
+/// Waits for the lock and holds it, both until `unlock`.
+async fn hold(prompt: &mut Prompt, client: &Client) -> anyhow::Result<()> {
+    let terms = Terms { label: "terminal".to_owned(), ..Terms::default() };
+    let guard = tokio::select! {
+        locked = client.lock(&terms) => locked?,
+        _ = wait_for("unlock", prompt, client) => return Ok(()),
+    };
+    print(format_args!("locked with the number {}", guard.fence()));
+    tokio::select! {
+        _ = wait_for("unlock", prompt, client) => guard.unlock().await,
+        reason = guard.lost() => anyhow::bail!("the lock is lost: {reason}"),
+    }
+}
+
+/// Answers all other commands until this one is typed. Returns false if the input ends first.
+async fn wait_for(command: &str, prompt: &mut Prompt, client: &Client) -> bool {
+    while let Some(line) = prompt.line().await {
+        match &*line {
+            line if line == command => return true,
+            "" => (),
+            "start" => match client.start().await {
+                Ok(number) => print(format_args!("there is a token with the number {number}")),
+                Err(error) => print(format_args!("not started: {error}")),
+            },
+            "lock" | "unlock" => print(format_args!("{line}: type `{command}` first")),
+            _ => print(format_args!("{line}: no such command; use start, lock or unlock")),
+        }
+    }
+    false
+}
