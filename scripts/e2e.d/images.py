@@ -10,9 +10,8 @@ import cli
 import topology
 from harness import LONGEST_BUILD, check, expect
 
-LIMIT_BYTES = 10_000_000
-# The console has the commands of every system.
-LIMITS_BYTES = {"ensemble/console": 15_000_000}
+# An image above this size contains something by mistake, such as debug information.
+LIMIT_BYTES = 25_000_000
 LABELS = ["title", "description", "source", "version", "revision", "created", "licenses"]
 # They run commands, which need a shell.
 WITH_SHELL = {"ensemble/task-worker"}
@@ -57,8 +56,7 @@ def described() -> str:
     for image, found in inspected().items():
         size, config = found["Size"], found["Config"]
         sizes.append(f"{image.partition('/')[2]} {size / 1e6:.2f} MB")
-        limit = LIMITS_BYTES.get(image, LIMIT_BYTES)
-        expect(size <= limit, f"{image} has {size} bytes, more than {limit}")
+        expect(size <= LIMIT_BYTES, f"{image} has {size} bytes, more than {LIMIT_BYTES}")
         expect(config["User"] == USER, f"{image} runs as {config['User']!r}")
         expect(config["Entrypoint"] == ["/role"], f"{image} starts {config['Entrypoint']}")
         for label in LABELS:

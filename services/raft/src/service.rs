@@ -87,7 +87,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Service {
-    /// Creates the services. The receiver gets an error if the others reject this node at its start.
+    /// Creates the services. The receiver gets an error if this node is rejected at its start.
     pub(crate) fn new(
         chassis: &Chassis,
         inbox: Inbox<Raft>,
