@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use clap::Parser;
 use command::{Certs, Check, Commands, Failure, Run, Session, Usage};
-use serde_json::json;
+use serde_json::Map;
 use tokio::time::timeout;
 
 use crate::PANEL;
@@ -72,8 +72,13 @@ impl Run for Broker {
                 Failure::new(format!("{request:.80}: no answer within {:?}", session.deadline()))
                     .remedy("start a worker for it, or raise --timeout")
             })??;
-            let answer = String::from_utf8_lossy(&frames.join(&b'\n')).into_owned();
-            session.answer(&answer, json!({ "request": request, "answer": answer })).await;
+            let answer = frames.join(&b'\n');
+            let mut json = Map::from_iter([("request".to_owned(), request.into())]);
+            command::bytes::put(&mut json, "answer", &answer);
+            // A binary answer is escaped, so that no byte is lost.
+            let text =
+                String::from_utf8(answer).unwrap_or_else(|it| command::bytes::shown(it.as_bytes()));
+            session.answer(text, json).await;
         }
         Ok(())
     }

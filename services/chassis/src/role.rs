@@ -55,7 +55,14 @@ impl Role {
             (1..=CONNECTION_LIMIT).contains(&connections),
             "CHASSIS_CONNECTIONS={connections}: use 1 to {CONNECTION_LIMIT}"
         );
-        listen_address(self, &common, environment)
+        let address = listen_address(self, &common, environment)?;
+        // Roles trust the clients of a loopback address.
+        ensure!(
+            common.all_interfaces == settings::Switch::Off || !address.ip().is_loopback(),
+            "CHASSIS_ALL_INTERFACES=on does not fit the loopback address {address}: unset it, or \
+             use CHASSIS_LISTEN"
+        );
+        Ok(address)
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail};
 
 use crate::interpolate::Interpolation;
+use crate::security::is_secret;
 
 /// Returns the variables in the text. Values can use variables from earlier lines and from `outer`,
 /// which takes precedence.
@@ -33,16 +34,24 @@ fn assignment(line: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<(St
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c)) {
         bail!("`{name}` is not a valid variable name");
     }
+    let mut interpolation = Interpolation::new(lookup);
     let value = if let Some(rest) = value.strip_prefix('\'') {
         let end = rest.find('\'').context("a single quote is not closed")?;
         rest[..end].to_owned()
     } else if let Some(rest) = value.strip_prefix('"') {
-        Interpolation::new(lookup).text(&unescape(rest)?)?
+        interpolation.text(&unescape(rest)?)?
     } else {
         // White space must precede a comment.
         let end = value.find(" #").or_else(|| value.find("\t#")).unwrap_or(value.len());
-        Interpolation::new(lookup).text(value[..end].trim_end())?
+        interpolation.text(value[..end].trim_end())?
     };
+    // An empty secret means no protection, and a `$` in a random one is easily overlooked.
+    if is_secret(name)
+        && let Some(unset) = interpolation.uses.iter().find(|used| used.value.is_empty())
+    {
+        let unset = &unset.variable;
+        bail!("{name} refers to ${unset}, which is not set; for a `$`, use single quotes");
+    }
     Ok((name.to_owned(), value))
 }
 

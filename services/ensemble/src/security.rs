@@ -10,7 +10,12 @@ type Settings = BTreeMap<String, String>;
 
 /// Whether the environment of a service contains a token or a key.
 pub(crate) fn has_secrets(settings: &Settings) -> bool {
-    settings.keys().any(|name| name.ends_with("_TOKEN") || name.ends_with("_KEY"))
+    settings.keys().any(|name| is_secret(name))
+}
+
+/// Whether this variable is a token or a key.
+pub(crate) fn is_secret(name: &str) -> bool {
+    name.ends_with("_TOKEN") || name.ends_with("_KEY")
 }
 
 /// Removes the token files in volumes. Containers generate these tokens because other containers

@@ -24,6 +24,8 @@ use crate::substitute::{LOOPBACK, to_addresses, to_source, to_tls};
 
 /// Searched for in the current folder and its parents.
 const FILE: &str = "compose.yaml";
+/// The variable with the default profiles.
+const PROFILES: &str = "COMPOSE_PROFILES";
 /// Variables that child processes inherit, in any case: Windows has `Path`.
 const INHERITED_VARIABLES: [&str; 11] = [
     "HOME",
@@ -125,23 +127,26 @@ pub(crate) struct MountedPath {
 
 impl Topology {
     /// Loads `file`, or the nearest `compose.yaml` in the current folder and its parents, or the
-    /// one in the binary. Also loads `.env` from the same folder. The caller's environment takes
-    /// precedence.
+    /// one in the binary. Also loads `.env` from the folder of the file, or from the current one.
+    /// The caller's environment takes precedence.
     pub(crate) fn load(file: Option<&Path>, caller: &Environment) -> Result<Self> {
         let (home, file) = home(file)?;
+        let dotenv = match fs::read_to_string(home.join(".env")) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+            read => read.with_context(|| format!("cannot read the .env in {}", home.display()))?,
+        };
         let Some(file) = file else {
             let folder = home.join(STATE_FOLDER).join("topology");
             let text = embedded::text(FILE).context("the binary contains no topology")?;
-            let dotenv = embedded::text(".env").unwrap_or_default();
-            let topology = Self::parse(FILE, &folder, text, dotenv, caller)?;
-            return Ok(Self { home, embedded: true, ..topology });
+            let mut topology = Self::parse(FILE, &home, text, &dotenv, caller)?;
+            if topology.default_profiles.is_empty() {
+                let defaults = dotenv::parse(embedded::text(".env").unwrap_or_default(), |_| None)?;
+                topology.default_profiles = names(&defaults[PROFILES]);
+            }
+            return Ok(Self { folder, embedded: true, ..topology });
         };
         let name = file.display().to_string();
         let text = fs::read_to_string(&file).with_context(|| format!("cannot read {name}"))?;
-        let dotenv = match fs::read_to_string(home.join(".env")) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            read => read.with_context(|| format!("cannot read the .env beside {name}"))?,
-        };
         Self::parse(&name, &home, &text, &dotenv, caller)
     }
 
@@ -159,7 +164,7 @@ impl Topology {
         let lookup = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
         let mut compose = Compose::parse(text).with_context(|| file.to_owned())?;
         compose.interpolate(&lookup).with_context(|| file.to_owned())?;
-        let profiles = lookup("COMPOSE_PROFILES").unwrap_or_default();
+        let profiles = lookup(PROFILES).unwrap_or_default();
         let own = caller.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Self {
             settings: UserSettings::new(variables.into_iter().chain(own), text),

@@ -123,6 +123,13 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
     if paths.is_empty() {
         return Err(Failure::new("there is no file to send").remedy("name it before the address"));
     }
+    // A mistyped address counts as a file, and the others would go to the default server.
+    for path in paths.iter().filter(|path| *path != Path::new("-")) {
+        path.metadata().map_err(|error| {
+            Failure::new(format!("{}: {error}", path.display()))
+                .remedy("nothing was sent; a server is written as HOST:PORT or HOST:PORT/NAME")
+        })?;
+    }
     let names = paths.iter().map(|path| name_at_server(path, &target));
     let names = names.collect::<Result<Vec<_>, _>>()?;
     refuse_duplicates(names.iter().map(String::as_str))?;
@@ -282,7 +289,7 @@ async fn report(
     }
     let Summary { files, bytes, skipped, is_unverified } = working.await??;
     if is_unverified {
-        session.progress("the server speaks the protocol of Lab 1: no hash, mode or time").await;
+        session.progress("sent in the protocol of Lab 1, without a hash, mode or time").await;
     }
     let seconds = started.elapsed().as_secs_f64();
     let rate = size((bytes as f64 / seconds) as u64);

@@ -21,6 +21,12 @@ const NAME_LIMIT: usize = 900;
 /// Begins the names of files that are still arriving. No transfer may use it.
 pub(crate) const PARTIAL: &str = ".ensemble-partial-";
 
+/// Whether a transfer has made a file of this name. A user's file may begin in the same way.
+fn is_partial(name: &str) -> bool {
+    let digits = name.strip_prefix(PARTIAL).and_then(|rest| rest.get(..16));
+    digits.is_some_and(|digits| digits.chars().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 /// A directory, and the names in it.
 #[derive(Clone, Debug)]
 pub(crate) struct Folder(pub(crate) PathBuf);
@@ -100,7 +106,7 @@ pub(crate) fn list(directory: &Path) -> io::Result<Vec<Entry>> {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let metadata = match entry.metadata() {
-            _ if name.starts_with(PARTIAL) => continue,
+            _ if is_partial(&name) => continue,
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             metadata => metadata?,
         };

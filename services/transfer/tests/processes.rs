@@ -301,6 +301,9 @@ fn a_directory_arrives_with_its_modes_and_times() {
     let client = server.client();
     let sent = client.put_path(&source, "backup/top", false, &mut |_| true).expect("sent");
     assert_eq!((sent.files, sent.skipped), (2, vec!["backup/top/link".to_owned()]));
+    fs::write(source.join(".ensemble-partial-notes"), "mine").expect("written");
+    let sent = client.put_path(&source, "again", false, &mut |_| true).expect("sent");
+    assert!(sent.skipped.iter().any(|name| name.ends_with("-notes")), "{sent:?}");
     client.get("backup/top", &into, PLAIN, &mut |_| true).expect("received");
     for top in [server.path("backup/top"), into.join("top")] {
         assert_eq!(fs::read(top.join(".git/.secret")).expect("there"), b"secret");
@@ -497,6 +500,8 @@ async fn commands_find_the_server_that_runs_here() {
     fs::write(folder.join("one"), "1").expect("written");
     fs::write(folder.join("two"), "22").expect("written");
     let path = |name: &str| folder.join(name).display().to_string();
+    let mistyped = shell.fail(&format!("put {} 192.0.2.7", path("one")), 1).await;
+    assert!(mistyped.contains("192.0.2.7") && !server.path("one").exists(), "{mistyped}");
     shell.succeed(&format!("put {} {}", path("one"), path("two"))).await;
     let listed = shell.succeed("list").await;
     assert_eq!(listed.text, "NAME  SIZE\none   1 B\ntwo   2 B\n");

@@ -39,7 +39,13 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     let started = Instant::now();
     if control::send(&folder, &Request::Down).await.is_err() {
         // It is just starting, it is another version, or it has just ended.
-        let _ = send_signal(pid, Signal::Terminate);
+        if let Err(error) = send_signal(pid, Signal::Terminate)
+            && error.kind() == io::ErrorKind::PermissionDenied
+        {
+            bail!(
+                "another user has started the topology (process {pid}), and only they can stop it"
+            );
+        }
     }
     while folder.holder()? == Some(pid) {
         if started.elapsed() >= Duration::from_secs(arguments.timeout) {

@@ -108,6 +108,9 @@ pub(super) fn plan(topology: &Topology, selection: &Selection, context: &Context
     for warning in topology.settings.apply(&mut plan.units, Conflict::Replace)? {
         eprintln!("ensemble: {warning}");
     }
+    if topology.home.join("compose.override.yaml").exists() {
+        eprintln!("ensemble: only Docker reads compose.override.yaml; write settings into .env");
+    }
     Ok(plan)
 }
 

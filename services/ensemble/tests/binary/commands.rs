@@ -134,3 +134,17 @@ fn output_that_is_cut_short_is_no_success() {
     send(client.id(), Signal::INT);
     assert_eq!(client.wait().expect("it ends").code(), Some(130));
 }
+
+#[test]
+fn dotenv_counts_without_a_compose_file() {
+    let site = Site::empty();
+    for (line, expected) in [
+        ("RAFT_HEARTBEAT_MS=soon", "RAFT_HEARTBEAT_MS=soon"),
+        ("TASKS_TOKEN=$ecret123", "TASKS_TOKEN refers to $ecret123, which is not set"),
+        ("CHASSIS_ALL_INTERFACES=on", "does not fit the loopback address"),
+    ] {
+        site.write(".env", line);
+        let error = site.fail(&["up", "raft", "--detach"], 1);
+        assert!(error.contains(expected), "{line}: {error}");
+    }
+}
