@@ -237,6 +237,18 @@ impl Chassis {
         }
     }
 
+    /// Reloads certificates and refreshes pushed metrics, until the set is dropped.
+    fn start_background_tasks(&self, refresh: Option<ViewRequest>) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        if let Some(tls) = self.connector.tls().cloned() {
+            tasks.spawn(tls.reload_on_change());
+        }
+        if let Some(refresh) = refresh.filter(|_| self.telemetry.pushes) {
+            tasks.spawn(refresh_metrics(refresh));
+        }
+        tasks
+    }
+
     async fn serve_refreshed(
         mut self,
         services: Services,
@@ -260,7 +272,7 @@ impl Chassis {
         let listener = self.take_listener().await?;
         let (tls, shutdown) = (self.connector.tls().cloned(), self.shutdown.clone());
         let page = health::Page { ready: ready.clone().into(), shutdown: shutdown.clone() };
-        let port = Port { tls: tls.clone(), router, pages, health: page, calls, shutdown };
+        let port = Port { tls, router, pages, health: page, calls, shutdown };
         let second = match second {
             Some((address, router)) => {
                 let listener = listen(address, &self.shutdown).await?;
@@ -268,13 +280,7 @@ impl Chassis {
             }
             None => None,
         };
-        let mut background = JoinSet::new();
-        if let Some(tls) = tls {
-            background.spawn(tls.reload_on_change());
-        }
-        if let Some(refresh) = refresh.filter(|_| self.telemetry.pushes) {
-            background.spawn(refresh_metrics(refresh));
-        }
+        let _background = self.start_background_tasks(refresh);
         let mut reports = JoinSet::new();
         for name in &names {
             let concerned = ready.iter().filter(|(ready, _)| ready == name || *name == READINESS);

@@ -249,7 +249,7 @@ fn run(group: &mut Simulator<Gossip>, seconds: u32) -> Vec<Rejection> {
 /// Asserts that all nodes know the same, with so many values and tombstones.
 #[track_caller]
 fn assert_maps(group: &Simulator<Gossip>, keys: usize, tombstones: usize) {
-    let hash = group.node(NodeId(1)).unwrap().view().hash;
+    let hash = group.node(NodeId(1)).expect("it runs").view().hash;
     for (node, gossip) in group.nodes() {
         let view = gossip.view();
         assert_eq!((view.keys, view.tombstones, &view.hash), (keys, tombstones, &hash), "{node}");
