@@ -142,9 +142,10 @@ fn generate_words(chassis: &Chassis, settings: &Settings, me: &Peer) -> anyhow::
     }
     let mut words = Words::new(Duration::from_millis(settings.word_ms.unwrap_or(1_000)))?;
     let mut author = client.author(&me.name);
+    let is_yes = |answer: String| ["y", "yes", "start"].contains(&&*answer.to_lowercase());
     tokio::spawn(async move {
         if let Some(prompt) = &mut prompt
-            && !prompt.ask("Start generating words? y/n").await.is_ok_and(|answer| answer == "y")
+            && !prompt.ask("Start generating words? y/n").await.is_ok_and(is_yes)
         {
             return;
         }

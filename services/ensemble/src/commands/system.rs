@@ -9,7 +9,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Result;
-use clap::{ArgMatches, Args as _, Command, FromArgMatches, Subcommand};
+use clap::parser::ValueSource::CommandLine;
+use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, Id, Subcommand};
 use command::Commands;
 
 use self::terminal::{Options, Terminal};
@@ -37,6 +38,13 @@ impl System {
         };
         if let Some((option, reason)) = options.ignored(usage) {
             eprintln!("ensemble: {option} has no effect, because this command {reason}; remove it");
+            return Ok(ExitCode::from(2));
+        }
+        // The lines of the shell are parsed alone, without the system's own options.
+        let is_given = |id: &Id| self.arguments.value_source(id.as_str()) == Some(CommandLine);
+        let mut given = definition.get_arguments().filter(|option| is_given(option.get_id()));
+        if is_shell && let Some(option) = given.find_map(Arg::get_long) {
+            eprintln!("ensemble: --{option} has no effect on the shell; write it in each line");
             return Ok(ExitCode::from(2));
         }
         let terminal = Terminal::new(&options, definition.get_name(), context)?;

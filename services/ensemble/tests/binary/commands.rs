@@ -44,6 +44,7 @@ fn option_without_effect_is_an_error() {
         "prove raft --flaw read-locally --for 5s",
         "prove raft --flaw read-locally --output x",
         "--file compose.yaml role",
+        "gossip shell --node 1",
         "role text-server 127.0.0.1:1 --verbose",
     ] {
         site.fail(&line.split(' ').collect::<Vec<_>>(), 2);
