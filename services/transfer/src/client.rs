@@ -44,7 +44,7 @@ pub struct Client {
     pub silence_timeout: Option<Duration>,
 }
 
-/// What was transferred.
+/// The result of a finished transfer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// Regular files.

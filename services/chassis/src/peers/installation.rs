@@ -111,7 +111,7 @@ mod tests {
 
     struct Node(NodeId, Installation);
 
-    /// Starts a node from `ID=ADDRESS` of itself and of its seeds.
+    /// Starts a node from a list of `ID=ADDRESS`: the node itself first, then its seeds.
     fn start(settings: &str) -> Node {
         let mut peers = settings.split(' ').map(|entry| {
             let (id, address) = entry.split_once('=').unwrap();

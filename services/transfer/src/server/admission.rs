@@ -215,7 +215,7 @@ impl Server {
         Partial::new(Target { folder, name, size, attributes, overwrite })
     }
 
-    /// What is kept for `--resume` counts as room, because it is deleted when the disk fills.
+    /// Files kept for `--resume` count as free space, because the server can delete them.
     fn check_room(&self, size: u64) -> io::Result<()> {
         let room = (self.folder.free()? + self.kept_bytes).saturating_sub(self.limits.reserve);
         if room < size {
