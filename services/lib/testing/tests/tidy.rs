@@ -73,8 +73,8 @@ fn function_lines(lines: &[&str]) -> usize {
 fn complaints(path: &str, text: &str) -> Vec<String> {
     let is_main_of_role = system_of(path).is_some() && path.contains("/src/bin/");
     let lines = text.lines().collect::<Vec<_>>();
-    let is_product = path.contains("/src/") && !path.starts_with("services/chassis/testing/");
-    let mut must_be_portable = is_product && !path.starts_with("services/chassis/src/platform");
+    let is_product = path.contains("/src/") && !path.starts_with("services/lib/testing/");
+    let mut must_be_portable = is_product && !path.starts_with("services/lib/chassis/src/platform");
     let mut complaints = Vec::new();
     let mut complain =
         |at: usize, what: &str| complaints.push(format!("{path}:{}: {what}", at + 1));
@@ -171,7 +171,7 @@ fn rust_files_follow_the_rules() {
 
 #[test]
 fn only_the_catalog_and_its_own_folder_use_a_system() {
-    let is_free = |path: &str| path.starts_with("proto/") || path.starts_with("services/catalog/");
+    let is_free = |path: &str| path.starts_with("proto/") || path.starts_with("services/lib/catalog/");
     let mut complaints = Vec::new();
     // Rust cannot use a crate without a dependency on it.
     for package in PACKAGES.iter() {
@@ -210,7 +210,7 @@ fn protocols_do_no_input_and_output() {
             complaints.extend(forbidden.map(|it| format!("{name}: must not depend on {it}")));
             // The standard library has clocks and sockets too, which these lints forbid.
             if !Path::new(text(&package["manifest_path"])).with_file_name(".clippy.toml").exists() {
-                complaints.push(format!("{name}: link the .clippy.toml of chassis/protocol"));
+                complaints.push(format!("{name}: link the .clippy.toml of lib/protocol"));
             }
         }
     }
