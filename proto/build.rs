@@ -8,9 +8,9 @@ use prost::Message as _;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=ensemble");
-    println!("cargo:rerun-if-changed=documents");
+    println!("cargo:rerun-if-changed=compat");
     let mut files = Vec::new();
-    for root in ["ensemble", "documents"] {
+    for root in ["ensemble", "compat"] {
         collect(Path::new(root), &mut files)?;
     }
     files.sort();

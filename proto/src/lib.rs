@@ -2,9 +2,9 @@
 //!
 //! Generated types stop at a system's `service.rs` and `client.rs`; protocols never see them.
 
-/// The services of the original documents, with their names and numbers.
+/// The wire formats of the course documents (`docs/origin.md`), with their names and numbers.
 #[allow(non_camel_case_types, clippy::all)]
-pub mod documents {
+pub mod compat {
     include!(concat!(env!("OUT_DIR"), "/_.rs"));
 
     /// The package `core` of the master and its workers.

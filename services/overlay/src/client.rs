@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::channel::{Channel, Connector, Loss, loss, reason};
-use proto::documents::overlay_node_client::OverlayNodeClient;
+use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use tonic_types::StatusExt as _;
 /// Limits a response, in bytes.
 const ANSWER_LIMIT: usize = 4 << 20;
 
-pub use proto::documents::MetricsResponse as CourseMetrics;
+pub use proto::compat::MetricsResponse as CourseMetrics;
 pub use proto::ensemble::overlay::v1::{GetMetricsResponse as Metrics, Operation, Team};
 
 /// Sends requests to one process. Clones share its connection.

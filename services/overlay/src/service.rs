@@ -17,8 +17,8 @@ use overlay_protocol::{
     Event, Message, Missing, Notice, Operation, Overlay, Part, Report, Request, Task, Team, Teams,
     Topology, View,
 };
-use proto::documents;
-use proto::documents::overlay_node_server::{OverlayNode, OverlayNodeServer};
+use proto::compat;
+use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_server::{OverlayService, OverlayServiceServer};
 use protocol::{Input, NodeId, Ticket, Trace};
@@ -283,10 +283,10 @@ fn stopping() -> Status {
 impl OverlayNode for Service {
     async fn forward(
         &self,
-        request: tonic::Request<documents::Request>,
-    ) -> Result<Response<documents::Response>, Status> {
+        request: tonic::Request<compat::Request>,
+    ) -> Result<Response<compat::Response>, Status> {
         let budget = time_left(request.metadata()).unwrap_or(self.budget);
-        let documents::Request { payload, hops } = request.into_inner();
+        let compat::Request { payload, hops } = request.into_inner();
         let hops = wire::hops(&hops, &self.topology)?;
         let task = Task {
             operation: Operation::Process,
@@ -299,17 +299,17 @@ impl OverlayNode for Service {
         };
         let report = self.ask(task, hops).await?;
         let hops = report.visits.iter().map(|visit| self.name(visit.process).to_owned()).collect();
-        Ok(Response::new(documents::Response { result: report.text, hops }))
+        Ok(Response::new(compat::Response { result: report.text, hops }))
     }
 
     async fn get_metrics(
         &self,
-        _: tonic::Request<documents::MetricsRequest>,
-    ) -> Result<Response<documents::MetricsResponse>, Status> {
+        _: tonic::Request<compat::MetricsRequest>,
+    ) -> Result<Response<compat::MetricsResponse>, Status> {
         let view = self.view().await?;
         let number = |value: usize| i32::try_from(value).unwrap_or(i32::MAX);
         let mean = metrics::mean(view.totals.total, view.totals.answered);
-        Ok(Response::new(documents::MetricsResponse {
+        Ok(Response::new(compat::MetricsResponse {
             active_requests: number(view.active),
             max_capacity: number(view.active_limit),
             is_healthy: !self.shutdown.is_requested(),

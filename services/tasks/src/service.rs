@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chassis::status::status_with_reason;
 use chassis::{Services, Shutdown};
-use proto::documents::core::node_service_server::NodeServiceServer;
+use proto::compat::core::node_service_server::NodeServiceServer;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_server::{TaskService, TaskServiceServer};
 use proto::ensemble::tasks::v1::worker_service_server::WorkerServiceServer;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use chassis::channel::Channel;
 use chassis::client::{AnyNode, CallError, request};
-use proto::documents as lab;
-use proto::documents::isprime_client::IsprimeClient;
-use proto::documents::reverse_client::ReverseClient;
-use proto::documents::split_client::SplitClient;
+use proto::compat as lab;
+use proto::compat::isprime_client::IsprimeClient;
+use proto::compat::reverse_client::ReverseClient;
+use proto::compat::split_client::SplitClient;
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_client::TextServiceClient;
 use tokio_stream::StreamExt as _;

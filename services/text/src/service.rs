@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 
 use chassis::Services;
 use chassis::status::invalid;
-use proto::documents as lab;
-use proto::documents::isprime_server::{Isprime, IsprimeServer};
-use proto::documents::reverse_server::{Reverse, ReverseServer};
-use proto::documents::split_server::{Split, SplitServer};
+use proto::compat as lab;
+use proto::compat::isprime_server::{Isprime, IsprimeServer};
+use proto::compat::reverse_server::{Reverse, ReverseServer};
+use proto::compat::split_server::{Split, SplitServer};
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_server::{TextService, TextServiceServer};
 use serde::Serialize;

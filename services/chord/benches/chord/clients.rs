@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use bytes::Bytes;
 use chassis::channel::{Channel, Connector};
-use proto::documents;
-use proto::documents::overlay_node_client::OverlayNodeClient;
+use proto::compat;
+use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
 use rand::rngs::StdRng;
@@ -170,7 +170,7 @@ impl Clients {
         let mut nodes = path.reversed().collect::<Vec<_>>();
         let first = nodes.pop().expect("a path has a node");
         let hops = nodes.iter().map(usize::to_string).collect();
-        let request = documents::Request { payload, hops };
+        let request = compat::Request { payload, hops };
         let answer = self.relays[first].forward(request).await?.into_inner();
         match answer.result == ROUTED_ANSWER && answer.hops.len() == path.len() {
             true => Ok(path),

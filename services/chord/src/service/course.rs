@@ -1,7 +1,7 @@
 //! `ChordServices`: the calls of the course's client, translated to our services.
 
-use proto::documents as course;
-use proto::documents::chord_services_server::{ChordServices, ChordServicesServer};
+use proto::compat as course;
+use proto::compat::chord_services_server::{ChordServices, ChordServicesServer};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_server::NodeService as _;
 use proto::ensemble::chord::v1::registry_service_server::RegistryService as _;

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use chassis::channel::Connector;
-use proto::documents::chord_services_client::ChordServicesClient;
-use proto::documents::{ChordEntry, ChordKey, ChordQuery};
+use proto::compat::chord_services_client::ChordServicesClient;
+use proto::compat::{ChordEntry, ChordKey, ChordQuery};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
 use testing::bench::process::Process;

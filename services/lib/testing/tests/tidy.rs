@@ -171,7 +171,8 @@ fn rust_files_follow_the_rules() {
 
 #[test]
 fn only_the_catalog_and_its_own_folder_use_a_system() {
-    let is_free = |path: &str| path.starts_with("proto/") || path.starts_with("services/lib/catalog/");
+    let is_free =
+        |path: &str| path.starts_with("proto/") || path.starts_with("services/lib/catalog/");
     let mut complaints = Vec::new();
     // Rust cannot use a crate without a dependency on it.
     for package in PACKAGES.iter() {

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use chassis::channel::{Channel, Connector};
-use proto::documents;
-use proto::documents::overlay_node_client::OverlayNodeClient;
+use proto::compat;
+use proto::compat::overlay_node_client::OverlayNodeClient;
 use testing::bench::{load::Tally, rounds::Rounds};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
@@ -69,7 +69,7 @@ async fn run(mut client: OverlayNodeClient<Channel>, end: Instant) -> Tally {
     let mut tally = Tally::default();
     loop {
         let sent = Instant::now();
-        let request = documents::Request { payload: PAYLOAD.into(), hops: Vec::new() };
+        let request = compat::Request { payload: PAYLOAD.into(), hops: Vec::new() };
         let answer = client.forward(request).await;
         let answered = Instant::now();
         if answered >= end {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chassis::channel::Connector;
-use proto::documents;
-use proto::documents::overlay_node_client::OverlayNodeClient;
+use proto::compat;
+use proto::compat::overlay_node_client::OverlayNodeClient;
 use testing::bench::peer::Peer;
 use testing::bench::process::{Process, free_addresses};
 
@@ -96,9 +96,9 @@ impl Cluster {
         }
     }
 
-    async fn request(&self) -> anyhow::Result<documents::Response> {
+    async fn request(&self) -> anyhow::Result<compat::Response> {
         let channel = Connector::new(None).connect(&self.address, REQUEST_DEADLINE).await?;
-        let request = documents::Request { payload: PAYLOAD.into(), hops: Vec::new() };
+        let request = compat::Request { payload: PAYLOAD.into(), hops: Vec::new() };
         Ok(OverlayNodeClient::new(channel).forward(request).await?.into_inner())
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chassis::client::request;
 use overlay_protocol::Role;
-use proto::documents;
+use proto::compat;
 
 use super::{Answer, Client, CourseMetrics, Missing, Operation, Refusal, Team};
 use crate::config::Config;
@@ -29,7 +29,7 @@ impl Client {
             return Err(lacks("choice of the team"));
         }
         let payload = str::from_utf8(payload).map_err(|_| lacks("other payload than UTF-8"))?;
-        let message = documents::Request { payload: payload.to_owned(), hops: Vec::new() };
+        let message = compat::Request { payload: payload.to_owned(), hops: Vec::new() };
         let response = self.course.clone().forward(request(message, deadline)).await?;
         let result = response.into_inner().result;
         if result.is_empty() {
@@ -48,7 +48,7 @@ impl Client {
         &self,
         deadline: Duration,
     ) -> Result<CourseMetrics, Refusal> {
-        let request = request(documents::MetricsRequest {}, deadline);
+        let request = request(compat::MetricsRequest {}, deadline);
         Ok(self.course.clone().get_metrics(request).await?.into_inner())
     }
 }

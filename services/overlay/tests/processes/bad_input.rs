@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use proto::documents::overlay_node_client::OverlayNodeClient;
-use proto::documents::{Request, Response};
+use proto::compat::overlay_node_client::OverlayNodeClient;
+use proto::compat::{Request, Response};
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
 use proto::ensemble::peers::v1::Introduction;

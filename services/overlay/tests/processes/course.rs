@@ -1,7 +1,7 @@
 //! Our commands with a student's leader, which has only the course's protocol.
 
-use proto::documents::overlay_node_server::{OverlayNode, OverlayNodeServer};
-use proto::documents::{MetricsRequest, MetricsResponse, Request, Response};
+use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
+use proto::compat::{MetricsRequest, MetricsResponse, Request, Response};
 use testing::commands::Shell;
 use testing::server::Server;
 use tonic::Status;

@@ -1,7 +1,7 @@
 //! The guarantees for clients.
 
-use proto::documents::overlay_node_client::OverlayNodeClient;
-use proto::documents::{MetricsRequest, Request};
+use proto::compat::overlay_node_client::OverlayNodeClient;
+use proto::compat::{MetricsRequest, Request};
 use proto::ensemble::faults::v1::HealRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 

@@ -1,8 +1,8 @@
 //! The course's `RaftService`: the calls of its client, translated to our service. Its values are
 //! numbers, which the store keeps as decimal text.
 
-use proto::documents as course;
-use proto::documents::raft_service_server::{RaftService, RaftServiceServer};
+use proto::compat as course;
+use proto::compat::raft_service_server::{RaftService, RaftServiceServer};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_server::RaftService as _;
 use tonic::{Request, Response, Status};

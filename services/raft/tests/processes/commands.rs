@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use chassis::channel::Connector;
-use proto::documents as course;
-use proto::documents::raft_service_client::RaftServiceClient;
+use proto::compat as course;
+use proto::compat::raft_service_client::RaftServiceClient;
 use raft::COMMANDS;
 use raft::client::Error;
 use serde_json::{Value, json};

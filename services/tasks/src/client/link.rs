@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::channel::{Channel, Connector, reason};
-use proto::documents::core as document;
-use proto::documents::core::node_service_client::NodeServiceClient;
+use proto::compat::core as document;
+use proto::compat::core::node_service_client::NodeServiceClient;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::worker_service_client::WorkerServiceClient;
 use tokio::sync::mpsc;

@@ -5,8 +5,8 @@
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 
-use proto::documents::core as document;
-use proto::documents::core::node_service_server::NodeService;
+use proto::compat::core as document;
+use proto::compat::core::node_service_server::NodeService;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_stream::Stream;

@@ -4,9 +4,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use chassis::channel::Connector;
-use proto::documents::core::node_service_client::NodeServiceClient;
-use proto::documents::core::node_service_server::{NodeService, NodeServiceServer};
-use proto::documents::core::{Request as Action, Response as Command};
+use proto::compat::core::node_service_client::NodeServiceClient;
+use proto::compat::core::node_service_server::{NodeService, NodeServiceServer};
+use proto::compat::core::{Request as Action, Response as Command};
 use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
 use proto::ensemble::observe::v1::{LogLevel, WatchRequest};
 use tasks::task::{Spec, State, Target};

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::{env, io, process, thread};
 
 use anyhow::{Context as _, ensure};
-use proto::documents;
-use proto::documents::overlay_node_client::OverlayNodeClient;
-use proto::documents::overlay_node_server::{OverlayNode, OverlayNodeServer};
+use proto::compat;
+use proto::compat::overlay_node_client::OverlayNodeClient;
+use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status};
 use tonic_health::ServingStatus;
@@ -122,17 +122,17 @@ impl Relay {
         index: usize,
         payload: String,
         hops: Vec<String>,
-    ) -> Result<documents::Response, Status> {
+    ) -> Result<compat::Response, Status> {
         let mut client = self.next[index].clone();
-        Ok(client.forward(documents::Request { payload, hops }).await?.into_inner())
+        Ok(client.forward(compat::Request { payload, hops }).await?.into_inner())
     }
 
     /// Forwards along the path in the request. The answer names the processes that it passed, the
     /// last one first.
-    async fn route(&self, request: documents::Request) -> Result<documents::Response, Status> {
-        let documents::Request { payload, mut hops } = request;
+    async fn route(&self, request: compat::Request) -> Result<compat::Response, Status> {
+        let compat::Request { payload, mut hops } = request;
         let mut answer = match hops.pop().map(|next| next.parse::<usize>()) {
-            None => documents::Response { result: ROUTED_ANSWER.into(), hops: Vec::new() },
+            None => compat::Response { result: ROUTED_ANSWER.into(), hops: Vec::new() },
             Some(Ok(next)) if next < self.next.len() => {
                 self.forward_to(next, payload, hops).await?
             }
@@ -143,8 +143,8 @@ impl Relay {
     }
 
     /// Forwards to all others, and joins their results as the overlay does.
-    async fn spread(&self, request: documents::Request) -> Result<documents::Response, Status> {
-        let documents::Request { payload, mut hops } = request;
+    async fn spread(&self, request: compat::Request) -> Result<compat::Response, Status> {
+        let compat::Request { payload, mut hops } = request;
         let name = &*self.name;
         let is_first = hops.is_empty();
         hops.push(name.to_owned());
@@ -152,7 +152,7 @@ impl Relay {
         let mut result = match self.next.len() {
             0 => {
                 let result = format!("{name}-processed");
-                return Ok(documents::Response { result, hops: passed });
+                return Ok(compat::Response { result, hops: passed });
             }
             1 => {
                 let answer = self.forward_to(0, payload, hops).await?;
@@ -171,7 +171,7 @@ impl Relay {
         if !is_first {
             result.push_str(&format!(";{name}-processed"));
         }
-        Ok(documents::Response { result, hops: passed })
+        Ok(compat::Response { result, hops: passed })
     }
 }
 
@@ -179,8 +179,8 @@ impl Relay {
 impl OverlayNode for Relay {
     async fn forward(
         &self,
-        request: Request<documents::Request>,
-    ) -> Result<Response<documents::Response>, Status> {
+        request: Request<compat::Request>,
+    ) -> Result<Response<compat::Response>, Status> {
         let request = request.into_inner();
         let answer =
             if self.routed { self.route(request).await } else { self.spread(request).await };
@@ -189,8 +189,8 @@ impl OverlayNode for Relay {
 
     async fn get_metrics(
         &self,
-        _: Request<documents::MetricsRequest>,
-    ) -> Result<Response<documents::MetricsResponse>, Status> {
+        _: Request<compat::MetricsRequest>,
+    ) -> Result<Response<compat::MetricsResponse>, Status> {
         Err(Status::unimplemented("a relay has no metrics"))
     }
 }
