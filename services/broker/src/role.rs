@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::ensure;
-use chassis::channel::is_address;
+use chassis::client::channel::is_address;
 use chassis::{Chassis, Environment, Role, Services, Settings as _, Start};
 use tokio::task::JoinSet;
 

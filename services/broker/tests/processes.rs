@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use rustix::process::Signal;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};

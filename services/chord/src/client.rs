@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use chord_protocol::{Id, Listing, Mode};
 use proto::ensemble::chord::v1 as pb;
 use tokio::time::{Instant, sleep};

@@ -7,7 +7,7 @@ mod nodes;
 mod ring;
 mod survey;
 
-use chassis::channel::is_address;
+use chassis::client::channel::is_address;
 use clap::{Parser, Subcommand};
 use command::{Commands, Failure, Run, Session, Usage};
 

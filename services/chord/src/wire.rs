@@ -4,7 +4,7 @@
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 
-use chassis::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, wrong};
 use chord_protocol::{
     Circle, Hop, Id, KEY_LIMIT, Key, PAGE_STAMPS, Peer, Reason, VALUE_LIMIT, Value,
 };

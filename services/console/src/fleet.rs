@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use chassis::telemetry::Span;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use axum::body::Bytes;
-use chassis::inject::{Direction, Fault};
+use chassis::client::inject::{Direction, Fault};
 use command::checks::Guarantee;
 use serde::Serialize;
 use serde_json::Value;

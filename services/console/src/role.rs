@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chassis::channel::{is_address, needs_tls};
+use chassis::client::channel::{is_address, needs_tls};
 use chassis::{Chassis, Environment, Role, Services, Settings as _};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -158,7 +158,7 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
     // Not `config.address`, because CHASSIS_LISTEN replaces it.
     let (token, hint) = login(config.token, chassis.address, has_secret(&chassis.environment));
     if token.is_some() {
-        chassis::platform::guardian::hide_from_children();
+        chassis::platform::shim::hide_from_children();
     }
     tracing::info!("the page is at {}{hint}", page_url(chassis.address, secure));
     let session = Session::new(token, secure);

@@ -219,7 +219,7 @@ impl Services {
         }
         if self.environments.values().any(security::has_secrets) {
             // A service may run commands, which could read the secrets in this process.
-            platform::guardian::hide_from_children();
+            platform::shim::hide_from_children();
         }
         let new = profiles.into_iter().filter(|name| !self.state.profiles.contains(name));
         let new: Vec<_> = new.collect();

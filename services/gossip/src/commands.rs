@@ -1,7 +1,7 @@
 //! `ensemble gossip …`, in the terminal, the shell and the console.
 
-use chassis::channel::reason;
 use chassis::client::AnyNode;
+use chassis::client::channel::reason;
 use clap::{Parser, Subcommand};
 use command::bytes::shown;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};

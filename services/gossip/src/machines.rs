@@ -4,8 +4,8 @@
 use std::{fs, io};
 
 use anyhow::{Context as _, bail};
-use chassis::course::{Prompt, find_machine, number_by_name, parse_machines};
 use chassis::peers::Peer;
+use chassis::process::compat::{Prompt, find_machine, number_by_name, parse_machines};
 
 pub(crate) const FILE: &str = "machines.txt";
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
-use chassis::course::{Prompt, Words, find_machine, print};
 use chassis::peers::{Identity, Peer, Peers};
+use chassis::process::compat::{Prompt, Words, find_machine, print};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
 use gossip_protocol::{Config, Gossip, MemberId, State, View};
 use protocol::NodeId;
@@ -132,7 +132,10 @@ fn parse_peers<'a>(peers: impl Iterator<Item = &'a str>) -> anyhow::Result<Addre
     for peer in peers {
         let (id, address) =
             peer.split_once('=').with_context(|| format!("{peer}: not ID=HOST:PORT"))?;
-        ensure!(chassis::channel::is_address(address), "{peer}: {address} is not HOST:PORT");
+        ensure!(
+            chassis::client::channel::is_address(address),
+            "{peer}: {address} is not HOST:PORT"
+        );
         let earlier = addresses.insert(parse_id(id)?, address.into());
         ensure!(earlier.is_none(), "{peer}: the id {id} appears twice; give each node its own");
     }

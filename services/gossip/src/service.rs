@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use chassis::course::{Words, print};
 use chassis::peers::{Peer, Peers};
-use chassis::status::invalid;
+use chassis::process::compat::{Words, print};
+use chassis::server::status::invalid;
 use chassis::{Callers, Chassis, EffectHandler, Events, Inbox, Shutdown};
 use gossip_protocol::{
     Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notice, Rejection, Request, Rumour, Spread, State,

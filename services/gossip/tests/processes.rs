@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use chassis::client::{AnyNode, CallError};
 use gossip::client::{Client, MemberState};
 use testing::commands::Shell;

@@ -6,8 +6,8 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use chassis::channel::Connector;
 use chassis::client::AnyNode;
+use chassis::client::channel::Connector;
 use clap::{Parser, ValueEnum};
 use multicast::client::{Client, Watch};
 use testing::bench::figures::{Figure, Goal, Section};

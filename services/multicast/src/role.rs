@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::channel::is_address;
-use chassis::course::{Prompt, Words, print};
+use chassis::client::channel::is_address;
 use chassis::peers::{Identity, Peer, Peers};
+use chassis::process::compat::{Prompt, Words, print};
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, Multicast};
 use protocol::NodeId;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::peers::{Hooks, Peer, Peers};
-use chassis::status::{invalid, status_with_reason};
+use chassis::server::status::{invalid, status_with_reason};
 use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown};
 use multicast_protocol::{
     Batch, Clock, History, Message, Multicast, Notice, POST_LIMIT, Phase, Post, Request, Stamp,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use chassis::client::{AnyNode, CallError};
 use multicast::client::Client;
 use multicast::client::pb::get_status_response::Phase;

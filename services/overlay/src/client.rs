@@ -6,7 +6,7 @@ mod course;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::channel::{Channel, Connector, Loss, loss, reason};
+use chassis::client::channel::{Channel, Connector, Loss, loss, reason};
 use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use chassis::peers::{Hooks, Peer, Peers};
-use chassis::status::{exhausted, invalid, status_with_reason};
+use chassis::server::status::{exhausted, invalid, status_with_reason};
 use chassis::telemetry::{Span, Spans, Telemetry, names};
 use chassis::{Callers, EffectHandler, Events, Inbox, Services, Shutdown, time_left};
 use opentelemetry::trace::SpanKind;

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::Instant;
 
 use chassis::Services;
-use chassis::status::{exhausted, invalid};
+use chassis::server::status::{exhausted, invalid};
 use proto::ensemble::membership::v1::membership_service_server::{
     MembershipService, MembershipServiceServer,
 };

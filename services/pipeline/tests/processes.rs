@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
-use chassis::channel::Connector;
 use chassis::client::AnyNode;
+use chassis::client::channel::Connector;
 use pipeline::client::Client;
 use pipeline::{Member, Square, State};
 use rustls::pki_types::CertificateDer;

@@ -1,7 +1,7 @@
 //! `ensemble primes …`, in the terminal, the shell and the console.
 
 use anyhow::Context as _;
-use chassis::channel::is_address;
+use chassis::client::channel::is_address;
 use clap::{Parser, Subcommand};
 use command::{Certs, Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;

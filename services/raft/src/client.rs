@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chassis::channel::{Connector, is_address, reason};
+use chassis::client::channel::{Connector, is_address, reason};
 use proto::ensemble::raft::v1 as pb;
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until, timeout_at};

@@ -7,7 +7,7 @@ mod status;
 
 use std::fmt::Display;
 
-use chassis::channel::is_address;
+use chassis::client::channel::is_address;
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use proto::ensemble::raft::v1 as pb;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::channel::is_address;
+use chassis::client::channel::is_address;
 use protocol::NodeId;
 use raft_protocol::{Configuration, Member, Standing};
 

@@ -10,7 +10,7 @@ pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 
-use chassis::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, wrong};
 use pb::outcome::Outcome;
 use proto::ensemble::raft::v1 as pb;
 use protocol::{NodeId, Ticket};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::channel::{Channel, Connector};
+use chassis::client::channel::{Channel, Connector};
 use chassis::client::{AnyNode, CallError, request};
-use chassis::status::Parsed;
+use chassis::server::status::Parsed;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
 use tokio_stream::StreamExt as _;

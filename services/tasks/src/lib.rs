@@ -13,8 +13,8 @@
 //! | `commands.rs`, `checks.rs` | `ensemble tasks …`, and the guarantees |
 //! | `workload.rs` | what `ensemble prove tasks` does, and the rules that it can break |
 //!
-//! A command runs under a guardian, which ends it with everything that it has started when its
-//! worker dies, freezes or loses its lease: see [`chassis::platform::guardian`]. So a task may
+//! A command runs under a shim, which ends it with everything that it has started when its
+//! worker dies, freezes or loses its lease: see [`chassis::platform::shim`]. So a task may
 //! run again without running twice at the same time.
 
 mod access;

@@ -17,7 +17,7 @@ mod postgres;
 use std::cmp::Reverse;
 use std::fmt::{self, Display};
 
-use chassis::status::{FieldError, wrong};
+use chassis::server::status::{FieldError, wrong};
 use sqlx::any::AnyRow;
 use sqlx::{AnyConnection, AssertSqlSafe, Row as _};
 

@@ -13,7 +13,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post, put};
 use chassis::Shutdown;
-use chassis::channel::is_loopback;
+use chassis::client::channel::is_loopback;
 use serde_json::json;
 use utoipa::OpenApi;
 

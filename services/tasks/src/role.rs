@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chassis::platform::guardian;
+use chassis::platform::shim;
 use chassis::{Chassis, Environment, Role, Services, Settings as _};
 
 use crate::access::{self, Access, TokenSource};
@@ -120,7 +120,7 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let access = Access::new(token, &[chassis.address, rest_address])?;
     if access.has_token() {
         // A worker on this machine may run commands as the same user.
-        guardian::hide_from_children();
+        shim::hide_from_children();
     }
     if let Some(warning) = access::warning(&chassis.environment) {
         tracing::warn!("{warning}");
@@ -157,7 +157,7 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     );
     ensure!(settings.slots > 0, "TASKS_SLOTS=0: at least 1");
     ensure!(
-        guardian::HAS_LIMITS || settings.memory_mib.or(settings.processes).is_none(),
+        shim::HAS_LIMITS || settings.memory_mib.or(settings.processes).is_none(),
         "TASKS_MEMORY_MIB, TASKS_PROCESSES: a worker cannot enforce them on this operating system; \
          unset them, or run the worker in Docker"
     );
@@ -188,8 +188,8 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
         session_file: (!has_moved).then(|| std::env::temp_dir().join(session_file)),
     };
     ensure!(!config.masters.is_empty(), "TASKS_MASTERS: name at least one");
-    guardian::adopt_orphans();
-    guardian::hide_from_children();
+    shim::adopt_orphans();
+    shim::hide_from_children();
     let (worker, view) = Worker::new(config, &chassis);
     let is_ready = worker.is_ready.subscribe();
     let services = Services::default().ready_while("the connection to a master", is_ready);
@@ -199,7 +199,7 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
 }
 
 fn limits(settings: &WorkerSettings, environment: &Environment) -> Limits {
-    let inherited = guardian::INHERITED.iter().filter_map(|wanted| {
+    let inherited = shim::INHERITED.iter().filter_map(|wanted| {
         // Windows has `Path`.
         let (_, value) = environment.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
         Some(((*wanted).to_owned(), value.to_owned()))
@@ -208,7 +208,7 @@ fn limits(settings: &WorkerSettings, environment: &Environment) -> Limits {
     environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
     Limits {
         environment,
-        shell: settings.shell.as_deref().unwrap_or(guardian::SHELL).to_owned(),
+        shell: settings.shell.as_deref().unwrap_or(shim::SHELL).to_owned(),
         programs: items(settings.programs.as_deref().unwrap_or_default()).collect(),
         time_limit_ms: settings.time_limit.map(|seconds| seconds * 1_000),
         grace_ms: settings.stop_ms,

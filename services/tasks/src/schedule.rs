@@ -1,6 +1,6 @@
 //! Schedules, which make tasks at the times of a cron expression.
 
-use chassis::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, wrong};
 use croner::Cron;
 use croner::parser::CronParser;
 use jiff::Timestamp;

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::status::status_with_reason;
+use chassis::server::status::status_with_reason;
 use chassis::{Services, Shutdown};
 use proto::compat::core::node_service_server::NodeServiceServer;
 use proto::ensemble::tasks::v1 as pb;
@@ -44,7 +44,7 @@ impl From<Error> for Status {
     fn from(error: Error) -> Self {
         let message = error.to_string();
         match error {
-            Error::Invalid(field, reason) => chassis::status::invalid(&field, reason),
+            Error::Invalid(field, reason) => chassis::server::status::invalid(&field, reason),
             Error::Missing(_) => Self::not_found(message),
             Error::Conflict(_) => Self::already_exists(message),
             Error::Database(_) => {

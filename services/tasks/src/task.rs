@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use chassis::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, wrong};
 use clap::ValueEnum;
 use jiff::Timestamp;
 pub(crate) use proto::ensemble::tasks::v1::End;

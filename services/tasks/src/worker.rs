@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use chassis::platform::guardian::clock_ms;
+use chassis::platform::shim::clock_ms;
 use chassis::{Chassis, Events, Shutdown};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
@@ -144,7 +144,7 @@ impl Worker {
         let runner = Arc::new(Runner {
             worker: config.name.clone(),
             limits: config.limits.clone(),
-            guardians: Guardians::default(),
+            shims: Guardians::default(),
             lease_end: lease_end.subscribe(),
             reporter,
         });
@@ -175,7 +175,7 @@ impl Worker {
     /// Works until shutdown is requested and no task is left.
     pub(crate) async fn run(
         mut self,
-        connector: chassis::channel::Connector,
+        connector: chassis::client::channel::Connector,
         mut shutdown: Shutdown,
     ) -> anyhow::Result<()> {
         if let Some(path) = self.config.session_file.clone() {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chassis::client::CallError;
-use chassis::platform::guardian::SHELL;
+use chassis::platform::shim::SHELL;
 use prove::{Client, Failure, Faults, History, Judgement, Violation, Workload};
 use rand::Rng as _;
 use serde_json::{Value, json};

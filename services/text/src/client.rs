@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chassis::channel::Channel;
+use chassis::client::channel::Channel;
 use chassis::client::{AnyNode, CallError, request};
 use proto::compat as lab;
 use proto::compat::isprime_client::IsprimeClient;

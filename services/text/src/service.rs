@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use chassis::Services;
-use chassis::status::invalid;
+use chassis::server::status::invalid;
 use proto::compat as lab;
 use proto::compat::isprime_server::{Isprime, IsprimeServer};
 use proto::compat::reverse_server::{Reverse, ReverseServer};

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use chassis::client::{AnyNode, CallError};
 use proto::compat as lab;
 use proto::compat::isprime_client::IsprimeClient;

@@ -2,7 +2,7 @@
 //!
 //! ```no_run
 //! # use std::time::Duration;
-//! # use chassis::channel::Connector;
+//! # use chassis::client::channel::Connector;
 //! # use tokenring::client::{Client, Terms};
 //! # async fn example(addresses: &[String]) -> anyhow::Result<()> {
 //! let client = Client::new(Connector::new(None), addresses, Duration::from_secs(5))?;
@@ -20,7 +20,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::channel::{Channel, Connector, Loss, loss, reason};
+use chassis::client::channel::{Channel, Connector, Loss, loss, reason};
 use chassis::client::{AnyNode, CallError, request};
 use chassis::telemetry::Span;
 use proto::ensemble::tokenring::v1 as pb;

@@ -3,8 +3,8 @@
 use std::fs;
 
 use anyhow::{Context as _, ensure};
-use chassis::course::parse_machines;
 use chassis::peers::Peer;
+use chassis::process::compat::parse_machines;
 use tokenring_protocol::ID_LIMIT;
 
 /// Whether the setting is the name of a file, and not the list itself.

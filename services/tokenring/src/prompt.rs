@@ -1,6 +1,6 @@
 //! The commands `start`, `lock` and `unlock` in the terminal of a node, as in the course's program.
 
-use chassis::course::{Prompt, print};
+use chassis::process::compat::{Prompt, print};
 
 use crate::client::{Client, Terms};
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::course::{Prompt, find_machine, print};
 use chassis::peers::{Identity, Peer, Peers};
+use chassis::process::compat::{Prompt, find_machine, print};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
 use tokenring_protocol::{Config, Member, TokenRing};
 

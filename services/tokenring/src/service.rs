@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::course::print;
 use chassis::peers::{Peer, Peers};
-use chassis::status::{exhausted, invalid, status_with_reason};
+use chassis::process::compat::print;
+use chassis::server::status::{exhausted, invalid, status_with_reason};
 use chassis::{Callers, EffectHandler, Events, Inbox, Services, Shutdown, time_left};
 use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServiceServer};

@@ -4,7 +4,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use testing::commands::Shell;

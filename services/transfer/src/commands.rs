@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use chassis::channel::is_address;
+use chassis::client::channel::is_address;
 use clap::Parser;
 use command::bytes::shown;
 use command::{Certs, Check, Commands, Failure, Run, Secret, Session, Table, Usage};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bytes::Bytes;
-use chassis::channel::{Channel, Connector};
+use chassis::client::channel::{Channel, Connector};
 use proto::compat;
 use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::ensemble::chord::v1 as pb;

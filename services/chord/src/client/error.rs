@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chassis::channel::{Loss, loss, reason};
+use chassis::client::channel::{Loss, loss, reason};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::channel::{Channel, Connector, is_address};
+use chassis::client::channel::{Channel, Connector, is_address};
 use chassis::client::request;
 use chord_protocol::Peer;
 use proto::ensemble::chord::v1 as pb;

@@ -1,6 +1,6 @@
 //! The requests of the client: how to send each one, and whether it only reads.
 
-use chassis::channel::Channel;
+use chassis::client::channel::Channel;
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;

@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
-use chassis::channel::Channel;
-use chassis::status::exhausted;
+use chassis::client::channel::Channel;
+use chassis::server::status::exhausted;
 use tonic::{Request, Response, Status};
 
 use super::*;

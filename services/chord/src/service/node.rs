@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::status::invalid;
+use chassis::server::status::invalid;
 use chassis::telemetry::Span;
 use chassis::time_left;
 use chord_protocol::{

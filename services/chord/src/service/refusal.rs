@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::status::{self, exhausted};
+use chassis::server::status::{self, exhausted};
 use chord_protocol::Refusal;
 use tonic::{Code, Status};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chassis::Inbox;
-use chassis::channel::{Channel, Connector};
+use chassis::client::channel::{Channel, Connector};
 use chassis::client::request;
 use chord_protocol::{Chord, Circle, Id, Peer, Request};
 use proto::ensemble::chord::v1 as pb;

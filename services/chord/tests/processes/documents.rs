@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use proto::compat::chord_services_client::ChordServicesClient;
 use proto::compat::{ChordEntry, ChordKey, ChordQuery};
 use proto::ensemble::chord::v1 as pb;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chassis::channel::Connector;
-use chassis::health::{self, Status};
+use chassis::client::channel::Connector;
+use chassis::client::health::{self, Status};
 use chord::client::{Client, Error};
 use proto::ensemble::chord::v1 as pb;
 use rustix::process::Signal;

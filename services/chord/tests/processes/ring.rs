@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::slice;
 use std::time::{Duration, Instant};
 
-use chassis::channel::{Channel, Connector};
+use chassis::client::channel::{Channel, Connector};
 use chord::client::{Client, Node, NodeState};
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;
 use testing::commands::Shell;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::channel::{Channel, Connector};
+use chassis::client::channel::{Channel, Connector};
 use command::watch::now;
 use proto::ensemble::faults::v1::SuspendRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;

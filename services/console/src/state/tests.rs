@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use chassis::inject::Direction;
+use chassis::client::inject::Direction;
 use proto::ensemble::observe::v1::{LogLevel, LogLine};
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use chassis::channel::is_loopback;
+use chassis::client::channel::is_loopback;
 use serde::Deserialize;
 use serde_json::json;
 

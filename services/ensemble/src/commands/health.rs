@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use chassis::health::{READINESS, Status, check};
+use chassis::client::health::{READINESS, Status, check};
 use command::{Cell, Colour, Table};
 use serde_json::json;
 use tokio::net::TcpStream;

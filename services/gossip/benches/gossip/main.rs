@@ -8,8 +8,8 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use chassis::channel::Connector;
 use chassis::client::AnyNode;
+use chassis::client::channel::Connector;
 use clap::{Parser, ValueEnum};
 use gossip::client::{Client, MemberState};
 use gossip_protocol::{Config, Gossip, MemberId, Notice, Request};

@@ -4,45 +4,27 @@
 //! Only this crate reads the environment, installs signal handlers or builds channels. What differs
 //! between operating systems is in [`platform`].
 
-mod callers;
-mod calls;
-pub mod channel;
 pub mod client;
-pub mod course;
-mod drive;
-mod faults;
-pub mod health;
-mod host;
-pub mod inject;
-mod intake;
-mod link;
-mod logs;
-mod observe;
+mod driver;
 pub mod peers;
 pub mod platform;
-mod queue;
-mod role;
-mod seed;
-mod serve;
-mod services;
-mod settings;
-mod shutdown;
-pub mod status;
+pub mod process;
+pub mod server;
 pub mod telemetry;
-mod tls;
-mod traffic;
 
-pub use self::callers::Callers;
-pub use self::drive::{EffectHandler, Inbox, InboxReceiver, drive};
-pub use self::faults::Faults;
-pub use self::host::HOST;
-pub use self::link::Link;
-pub use self::observe::Events;
-pub use self::queue::Outgoing;
-pub use self::role::{Chassis, Role, Start, run, run_role};
-pub use self::seed::{secret, seed};
-pub use self::services::{Services, time_left};
-pub use self::settings::{Common, Environment, LogFormat, Settings, Switch, Variable, resolve};
-pub use self::shutdown::Shutdown;
-pub use self::tls::Tls;
-pub use self::traffic::{Counter, Traffic};
+pub use self::driver::event_loop::{EffectHandler, Inbox, InboxReceiver, drive};
+pub use self::driver::faults::Faults;
+pub use self::driver::pending::Callers;
+pub use self::peers::one_way::Link;
+pub use self::peers::queue::Outgoing;
+pub use self::process::host::HOST;
+pub use self::process::random::{secret, seed};
+pub use self::process::role::{Chassis, Role, Start, run, run_role};
+pub use self::process::settings::{
+    Common, Environment, LogFormat, Settings, Switch, Variable, resolve,
+};
+pub use self::process::shutdown::Shutdown;
+pub use self::process::tls::Tls;
+pub use self::server::observe::Events;
+pub use self::server::services::{Services, time_left};
+pub use self::telemetry::traffic::{Counter, Traffic};

@@ -28,6 +28,8 @@
 mod handshake;
 mod installation;
 mod link;
+pub(crate) mod one_way;
+pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -56,8 +58,8 @@ use tracing::{debug, info, warn};
 
 use self::installation::Installation;
 use self::link::{AfterHandshake, Link, StreamId};
-use crate::channel::{Connector, reason};
-use crate::status::{invalid, status_with_reason};
+use crate::client::channel::{Connector, reason};
+use crate::server::status::{invalid, status_with_reason};
 use crate::{Chassis, Inbox, Traffic};
 
 /// The longest message, in bytes. [`Peers::send`] drops longer ones.

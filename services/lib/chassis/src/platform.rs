@@ -1,8 +1,8 @@
 //! What differs between operating systems. The functions have the same names everywhere, so that
 //! no other module needs to know where it runs.
 
-pub mod guardian;
 mod port_owner;
+pub mod shim;
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]

@@ -3,7 +3,9 @@
 //! set.
 
 mod export;
+pub(crate) mod logs;
 pub(crate) mod span;
+pub(crate) mod traffic;
 mod view;
 
 use std::fmt;
@@ -34,9 +36,9 @@ use tracing_subscriber::{Layer as _, Registry};
 use self::export::Signal;
 pub use self::span::{Span, Spans, decode_trace, encode_trace};
 pub use self::view::{Metric, view_metrics};
-use crate::channel::Connector;
-use crate::logs::{Fields, Logs};
-use crate::settings::{Common, Environment, LogFormat};
+use crate::client::channel::Connector;
+use crate::process::settings::{Common, Environment, LogFormat};
+use crate::telemetry::logs::{Fields, Logs};
 
 /// Names of attributes and metrics. They are an interface, because dashboards use them.
 pub mod names {

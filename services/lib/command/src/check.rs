@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use chassis::channel::describe;
+use chassis::client::channel::describe;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use chassis::channel::describe;
 use chassis::client::CallError;
+use chassis::client::channel::describe;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::{Notify, mpsc};

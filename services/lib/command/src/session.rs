@@ -8,8 +8,8 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::channel::{Connector, describe, is_address};
 use chassis::client::CallError;
+use chassis::client::channel::{Connector, describe, is_address};
 use chassis::platform::{StopSignal, StopSignals};
 use serde::Serialize;
 use serde_json::{Value, json};

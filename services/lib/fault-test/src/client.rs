@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use command::watch::view;
 use command::{Failure, Frontend, Node};
 use rand::Rng as _;

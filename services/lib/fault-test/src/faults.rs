@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::inject::{Direction, Fault};
+use chassis::client::inject::{Direction, Fault};
 use clap::ValueEnum;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};

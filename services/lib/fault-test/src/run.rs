@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::inject::Fault;
+use chassis::client::inject::Fault;
 use chassis::platform::Signal;
 use command::{Failure, Frontend, Node, Panel};
 use serde::Serialize;

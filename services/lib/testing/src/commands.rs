@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use command::{Cache, Commands, Failure, Frontend, Node, Output, Program, strip};
 use serde_json::Value;
 use tokio_stream::StreamExt as _;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use prost::Message as _;
 use proto::ensemble::peers::v1::Introduction;
 use proto::ensemble::peers::v1::peer_service_client::PeerServiceClient;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use chassis::channel::{Channel, Connector};
+use chassis::client::channel::{Channel, Connector};
 use proto::compat;
 use proto::compat::overlay_node_client::OverlayNodeClient;
 use testing::bench::{load::Tally, rounds::Rounds};

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use proto::compat;
 use proto::compat::overlay_node_client::OverlayNodeClient;
 use testing::bench::peer::Peer;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chassis::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, wrong};
 use overlay_protocol::{
     Detour, Message, Missing, Operation, Part, Range, Reason, Report, Team, Topology, Visit,
     WordCount,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use chassis::Tls;
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use overlay::client::Client;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use chassis::Tls;
-use chassis::channel::{Channel, Connector};
+use chassis::client::channel::{Channel, Connector};
 use overlay::client::{Answer, Client, Operation, Refusal, Team};
 use tokio::task::JoinHandle;
 

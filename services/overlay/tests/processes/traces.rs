@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use chassis::telemetry::{Span, decode_trace};
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use proto::ensemble::overlay::v1 as pb;

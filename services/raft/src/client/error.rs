@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use chassis::channel::{self, Loss, is_address, loss};
+use chassis::client::channel::{self, Loss, is_address, loss};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 

@@ -3,7 +3,7 @@
 
 use std::future::Future;
 
-use chassis::channel::Channel;
+use chassis::client::channel::Channel;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_client::ClusterServiceClient;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;

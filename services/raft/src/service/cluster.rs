@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use chassis::channel::{is_address, reason};
-use chassis::status::invalid;
+use chassis::client::channel::{is_address, reason};
+use chassis::server::status::invalid;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_client::ClusterServiceClient;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterService;

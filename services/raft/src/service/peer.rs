@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::status::{FieldError, invalid};
+use chassis::server::status::{FieldError, invalid};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::link_request::Message as Wire;
 use proto::ensemble::raft::v1::raft_service_server::RaftService;

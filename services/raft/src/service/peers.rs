@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::channel::{Channel, Connector};
+use chassis::client::channel::{Channel, Connector};
 use chassis::{Chassis, Events, Inbox, Link, Outgoing, Traffic};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;

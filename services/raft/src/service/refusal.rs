@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::status::{self, exhausted, invalid};
+use chassis::server::status::{self, exhausted, invalid};
 use protocol::NodeId;
 use raft_protocol::{Refusal, Route};
 use tonic::{Code, Status};

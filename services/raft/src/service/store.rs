@@ -8,7 +8,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use chassis::status::invalid;
+use chassis::server::status::invalid;
 use chassis::telemetry::Span;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::store_service_server::StoreService;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chassis::status::{FieldError, Parsed, wrong};
+use chassis::server::status::{FieldError, Parsed, wrong};
 use chassis::telemetry::{decode_trace, encode_trace};
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;

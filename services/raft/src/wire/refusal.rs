@@ -1,6 +1,6 @@
 //! Refusals: why a request was not executed.
 
-use chassis::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, wrong};
 use pb::refusal::Reason;
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chassis::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, wrong};
 use proto::ensemble::raft::v1 as pb;
 use raft_protocol::Piece;
 use raft_protocol::store::{ANSWERS_LIMIT, Answer, Event, Item, Key, Part, Session};

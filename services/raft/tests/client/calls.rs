@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use chassis::channel::Connector;
-use chassis::status::exhausted;
+use chassis::client::channel::Connector;
+use chassis::server::status::exhausted;
 use raft::COMMANDS;
 use raft::client::{Client, Error, Options};
 use testing::commands::Shell;

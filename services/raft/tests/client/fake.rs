@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use chassis::status::status_with_reason;
+use chassis::server::status::status_with_reason;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::store_service_server::{StoreService, StoreServiceServer};
 use protocol::Trace;

@@ -8,7 +8,7 @@ mod watches;
 
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use proto::ensemble::raft::v1 as pb;
 use raft::client::{Client, Options};
 

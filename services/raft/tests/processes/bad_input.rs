@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chassis::channel::{Channel, Connector};
-use chassis::health;
+use chassis::client::channel::{Channel, Connector};
+use chassis::client::health;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;
 use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use proto::ensemble::raft::v1 as pb;
 use raft::client::{Client, Options};
 use tempfile::TempDir;

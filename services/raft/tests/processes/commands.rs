@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use proto::compat as course;
 use proto::compat::raft_service_client::RaftServiceClient;
 use raft::COMMANDS;

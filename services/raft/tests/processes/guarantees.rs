@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use chassis::health::{self, Status};
+use chassis::client::health::{self, Status};
 use proto::ensemble::raft::v1 as pb;
 use rustix::process::Signal;
 

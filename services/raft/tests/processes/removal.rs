@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
 use raft::client::{Client, Options};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use chassis::telemetry::{Span, decode_trace};
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::channel::{Channel, Connector, reason};
+use chassis::client::channel::{Channel, Connector, reason};
 use proto::compat::core as document;
 use proto::compat::core::node_service_client::NodeServiceClient;
 use proto::ensemble::tasks::v1 as pb;

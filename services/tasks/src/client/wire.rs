@@ -1,6 +1,6 @@
 //! Conversions between our types and the messages of `ensemble.tasks.v1`.
 
-use chassis::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, wrong};
 use jiff::Timestamp;
 use proto::ensemble::tasks::v1 as pb;
 

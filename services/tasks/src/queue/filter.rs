@@ -1,6 +1,6 @@
 //! Filters as SQL.
 
-use chassis::status::wrong;
+use chassis::server::status::wrong;
 use sqlx::any::{AnyArguments, AnyRow};
 use sqlx::query::Query;
 use sqlx::{Any, AnyConnection, Arguments as _, AssertSqlSafe, Encode, Row as _, Type};

@@ -1,6 +1,6 @@
 //! New tasks.
 
-use chassis::status::wrong;
+use chassis::server::status::wrong;
 use jiff::Timestamp;
 use sqlx::{AssertSqlSafe, Row as _};
 

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::platform::guardian::{Cause, Ended, Launch, Output, clock_ms};
+use chassis::platform::shim::{Cause, Ended, Launch, Output, clock_ms};
 use tokio::sync::{mpsc, watch};
 
 use super::command::{Guardians, Wish};
 use super::printer;
 use crate::task::{Chunk, End, News, Report, Run, Spec};
 
-/// The pause after a guardian has failed, so that a short lack of processes or files does not use
+/// The pause after a shim has failed, so that a short lack of processes or files does not use
 /// up all attempts of a task.
-const GUARDIAN_BACKOFF: Duration = Duration::from_secs(1);
+const SHIM_BACKOFF: Duration = Duration::from_secs(1);
 
 /// What commands of a worker may do.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +40,7 @@ pub(crate) struct Limits {
 pub(super) struct Runner {
     pub(super) worker: String,
     pub(super) limits: Limits,
-    pub(super) guardians: Guardians,
+    pub(super) shims: Guardians,
     pub(super) lease_end: watch::Receiver<u64>,
     pub(super) reporter: mpsc::Sender<Report>,
 }
@@ -134,12 +134,12 @@ impl Runner {
                 return died("its worker was stopped".into());
             }
         }
-        match self.guardians.run(launch, lease_end, wish.clone(), pieces).await {
+        match self.shims.run(launch, lease_end, wish.clone(), pieces).await {
             Ok(ended) => end(ended, time_limit_ms, *wish.borrow()),
             Err(error) => {
                 let stopped = early.wait_for(|wish| *wish != Wish::Run);
-                let _ = tokio::time::timeout(GUARDIAN_BACKOFF, stopped).await;
-                died(format!("the guardian of the command failed: {error}"))
+                let _ = tokio::time::timeout(SHIM_BACKOFF, stopped).await;
+                died(format!("the shim of the command failed: {error}"))
             }
         }
     }

@@ -1,10 +1,10 @@
-//! Runs commands under guardians: see [`chassis::platform::guardian`].
+//! Runs commands under shims: see [`chassis::platform::shim`].
 
 use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use chassis::platform::guardian::{Ended, Event, Guardian, Launch, Order, Output, PIPE_BYTES};
+use chassis::platform::shim::{Ended, Event, Launch, Order, Output, PIPE_BYTES, Shim};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -23,13 +23,13 @@ pub(super) enum Wish {
     Kill,
 }
 
-/// The idle guardians of this process.
+/// The idle shims of this process.
 #[derive(Debug, Default)]
-pub(super) struct Guardians(Mutex<Vec<Guardian>>);
+pub(super) struct Guardians(Mutex<Vec<Shim>>);
 
 impl Guardians {
     /// Runs a command until none of its processes is left. `lease_end` and `wish` may change
-    /// meanwhile. An error means that its guardian did not start, or has died.
+    /// meanwhile. An error means that its shim did not start, or has died.
     pub(super) async fn run(
         &self,
         launch: Launch,
@@ -38,43 +38,43 @@ impl Guardians {
         pieces: mpsc::Sender<Output>,
     ) -> io::Result<Ended> {
         let idle = self.0.lock().expect("no holder panics").pop();
-        let mut guardian = idle.map_or_else(Guardian::start, Ok)?;
-        let ended = run_under(&mut guardian, launch, lease_end, wish, pieces).await;
-        if ended.is_ok() && Guardian::IS_REUSABLE {
-            self.0.lock().expect("no holder panics").push(guardian);
+        let mut shim = idle.map_or_else(Shim::start, Ok)?;
+        let ended = run_under(&mut shim, launch, lease_end, wish, pieces).await;
+        if ended.is_ok() && Shim::IS_REUSABLE {
+            self.0.lock().expect("no holder panics").push(shim);
         } else {
-            guardian.kill().await;
+            shim.kill().await;
         }
         ended
     }
 }
 
 async fn run_under(
-    guardian: &mut Guardian,
+    shim: &mut Shim,
     launch: Launch,
     mut lease_end: watch::Receiver<u64>,
     mut wish: watch::Receiver<Wish>,
     pieces: mpsc::Sender<Output>,
 ) -> io::Result<Ended> {
     let launch = Launch { lease_end: *lease_end.borrow_and_update(), ..launch };
-    guardian.order(&Order::Run(launch)).await?;
+    shim.order(&Order::Run(launch)).await?;
     let mut piece: Option<Output> = None;
     let mut next_read = Instant::now();
     let ended = loop {
         let may_read = piece.is_none() && next_read <= Instant::now();
         tokio::select! {
-            event = guardian.next(may_read) => match event? {
+            event = shim.next(may_read) => match event? {
                 Event::Output(output) => piece = Some(output),
                 Event::Ended(ended) => break ended,
             },
             Ok(()) = lease_end.changed() => {
                 let end = *lease_end.borrow_and_update();
-                guardian.order(&Order::Renew(end)).await?;
+                shim.order(&Order::Renew(end)).await?;
             }
             Ok(()) = wish.changed() => {
                 let wish = *wish.borrow_and_update();
                 let order = if wish == Wish::Kill { Order::Renew(0) } else { Order::Stop };
-                guardian.order(&order).await?;
+                shim.order(&order).await?;
             }
             () = sleep_until(next_read), if piece.is_none() && !may_read => (),
             Ok(permit) = pieces.reserve(), if piece.is_some() => {
@@ -91,7 +91,7 @@ async fn run_under(
     if let Some(piece) = piece {
         let _ = pieces.send(piece).await;
     }
-    while let Some(piece) = guardian.remaining_output().await {
+    while let Some(piece) = shim.remaining_output().await {
         let _ = pieces.send(piece).await;
     }
     Ok(ended)

@@ -1,7 +1,7 @@
 //! Works for a master of the document, which sends command lines and wants no reports.
 
 use chassis::Shutdown;
-use chassis::platform::guardian::Output;
+use chassis::platform::shim::Output;
 use chassis::telemetry::names::PRIVATE_TARGET;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
@@ -43,7 +43,7 @@ impl Worker {
         let (lease_end, wish) = (watch::Sender::new(u64::MAX), watch::Sender::new(Wish::Run));
         let (pieces, mut output) = mpsc::channel(1);
         let running =
-            self.runner.guardians.run(launch, lease_end.subscribe(), wish.subscribe(), pieces);
+            self.runner.shims.run(launch, lease_end.subscribe(), wish.subscribe(), pieces);
         let printing = async {
             while let Some(Output { data, .. }) = output.recv().await {
                 printer::print(None, &data);
@@ -51,7 +51,7 @@ impl Worker {
         };
         match tokio::join!(running, printing).0 {
             Ok(ended) => info!(exit_code = ended.code, "a command has ended"),
-            Err(error) => warn!(%error, "the guardian of a command failed"),
+            Err(error) => warn!(%error, "the shim of a command failed"),
         }
     }
 }

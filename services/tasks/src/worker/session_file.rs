@@ -7,7 +7,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use chassis::platform::{FileExt as _, OpenOptionsExt as _, guardian, is_own, refuse_links};
+use chassis::platform::{FileExt as _, OpenOptionsExt as _, is_own, refuse_links, shim};
 use tokio::time::{Instant, sleep};
 
 /// After a worker was killed, its commands end within this time.
@@ -36,7 +36,7 @@ impl SessionFile {
             }
             sleep(RETRY_INTERVAL).await;
         }
-        guardian::share_lock(&file)?;
+        shim::share_lock(&file)?;
         let mut last = String::new();
         (&file).take(SESSION_LIMIT).read_to_string(&mut last)?;
         Ok((Self(file), Some(last).filter(|last| !last.is_empty())))

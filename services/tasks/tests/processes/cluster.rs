@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use command::Execution;
 use tasks::client::Client;
 use tasks::task::{Filter, Spec, Task};

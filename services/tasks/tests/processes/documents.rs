@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use proto::compat::core::node_service_client::NodeServiceClient;
 use proto::compat::core::node_service_server::{NodeService, NodeServiceServer};
 use proto::compat::core::{Request as Action, Response as Command};

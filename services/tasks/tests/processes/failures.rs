@@ -6,7 +6,7 @@ use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use chassis::channel::Connector;
+use chassis::client::channel::Connector;
 use command::Output;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;

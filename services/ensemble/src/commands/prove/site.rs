@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use chassis::inject::Fault;
+use chassis::client::inject::Fault;
 use chassis::platform::{Signal, send_signal};
 use command::{Frontend, Node, is_of_system};
 use prove::{FaultKind, Site, Work};

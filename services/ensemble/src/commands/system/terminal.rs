@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chassis::Environment;
 use chassis::Tls;
-use chassis::channel::{Connector, is_address};
+use chassis::client::channel::{Connector, is_address};
 use chassis::platform::{Signal, StopSignal, StopSignals, send_signal};
 use clap::{ArgMatches, Args};
 use command::{

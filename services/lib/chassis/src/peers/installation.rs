@@ -18,7 +18,7 @@ use proto::ensemble::peers::v1 as pb;
 use protocol::NodeId;
 
 use super::Identity;
-use crate::channel::is_loopback;
+use crate::client::channel::is_loopback;
 
 /// The most fingerprints of each kind. A node whose fingerprint does not fit joins again.
 const FINGERPRINTS_LIMIT: usize = 512;

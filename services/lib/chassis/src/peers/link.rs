@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use tokio_stream::Stream;
 
 use super::Peer;
-use crate::queue::{Backoff, Queue};
-use crate::traffic::Counter;
+use crate::peers::queue::{Backoff, Queue};
+use crate::telemetry::traffic::Counter;
 
 /// The last message of a node that stops. All others have a length.
 pub(super) const STOPPING: Bytes = Bytes::new();

@@ -18,8 +18,8 @@ use opentelemetry_sdk::trace::{
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::channel::{Connector, needs_tls};
-use crate::settings::Environment;
+use crate::client::channel::{Connector, needs_tls};
+use crate::process::settings::Environment;
 
 /// The endpoint for both signals.
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";

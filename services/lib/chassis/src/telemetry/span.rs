@@ -23,7 +23,7 @@ use protocol::Trace;
 use tokio::time::Instant;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-use crate::status::{Parsed, wrong};
+use crate::server::status::{Parsed, wrong};
 
 /// Maximum number of open spans in a table. The oldest ones end first.
 const SPAN_LIMIT: usize = 4096;

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use chassis::health;
+use chassis::client::health;
 
 use crate::process::{self, free_address};
 

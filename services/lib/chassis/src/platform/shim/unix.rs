@@ -1,4 +1,4 @@
-//! The guardian on Linux and macOS. It runs one command after the other, each in a process group of
+//! The shim on Linux and macOS. It runs one command after the other, each in a process group of
 //! its own. Its standard input is a socket for orders and results.
 
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
@@ -30,12 +30,12 @@ pub const INHERITED: &[&str] = &["HOME", "LANG", "LC_ALL", "PATH", "TMPDIR", "TZ
 /// memory with the address space, of which every process reserves gigabytes.
 pub const HAS_LIMITS: bool = cfg!(target_os = "linux");
 
-/// The guardians of this process. Locked while one starts, so that it is not taken for an orphan.
+/// The shims of this process. Locked while one starts, so that it is not taken for an orphan.
 static GUARDIANS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
-/// A guardian, as its parent uses it.
+/// A shim, as its parent uses it.
 #[derive(Debug)]
-pub struct Guardian {
+pub struct Shim {
     child: Child,
     orders: OwnedWriteHalf,
     results: tokio::io::Lines<tokio::io::BufReader<OwnedReadHalf>>,
@@ -43,11 +43,11 @@ pub struct Guardian {
     pipes: [pipe::Receiver; 2],
 }
 
-impl Guardian {
-    /// Whether a guardian can run another command after the first.
+impl Shim {
+    /// Whether a shim can run another command after the first.
     pub const IS_REUSABLE: bool = true;
 
-    /// Starts a guardian.
+    /// Starts a shim.
     pub fn start() -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
@@ -62,19 +62,19 @@ impl Guardian {
         // Otherwise mimalloc maps a gigabyte at once, which counts towards the limit of memory.
         command.env("MIMALLOC_ARENA_EAGER_COMMIT", "0");
         command.stdin(OwnedFd::from(theirs)).stdout(output_end).stderr(error_end);
-        let mut guardians = GUARDIANS.lock().expect("no holder panics");
+        let mut shims = GUARDIANS.lock().expect("no holder panics");
         let child = command.spawn()?;
-        guardians.push(Pid::from_child(&child));
+        shims.push(Pid::from_child(&child));
         Ok(Self { child, orders, results: tokio::io::BufReader::new(results).lines(), pipes })
     }
 
-    /// Sends an order. An error means that the guardian has died.
+    /// Sends an order. An error means that the shim has died.
     pub async fn order(&mut self, order: &Order) -> io::Result<()> {
         self.orders.write_all(&json_line(order)?).await
     }
 
     /// Waits for the end of the command, or for output if that is wanted. It is cancel safe. An
-    /// error means that the guardian has died.
+    /// error means that the shim has died.
     pub async fn next(&mut self, wants_output: bool) -> io::Result<Event> {
         loop {
             let is_error = tokio::select! {
@@ -104,16 +104,16 @@ impl Guardian {
         Ok(Output { data, is_error })
     }
 
-    /// Ends a guardian that has failed, and the processes that it has left behind.
+    /// Ends a shim that has failed, and the processes that it has left behind.
     pub async fn kill(mut self) {
         let killing = tokio::task::spawn_blocking(move || {
-            let mut guardians = GUARDIANS.lock().expect("no holder panics");
-            guardians.retain(|&pid| pid != Pid::from_child(&self.child));
+            let mut shims = GUARDIANS.lock().expect("no holder panics");
+            shims.retain(|&pid| pid != Pid::from_child(&self.child));
             // It may have ended already.
             let _ = self.child.kill();
             let _ = self.child.wait();
             // Fails without /proc, where this process adopts nothing.
-            let _ = end_orphans(&guardians);
+            let _ = end_orphans(&shims);
         });
         killing.await.expect("it does not panic");
     }
@@ -177,7 +177,7 @@ pub fn hide_from_children() {
     let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
 }
 
-/// The `main` of a guardian.
+/// The `main` of a shim.
 pub(crate) fn run() -> ExitCode {
     let serve = || -> io::Result<()> {
         // Signals of the terminal are for the parent alone.

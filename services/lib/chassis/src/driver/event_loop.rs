@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tracing::trace;
 
 use crate::Faults;
-use crate::faults::Delivery;
+use crate::driver::faults::Delivery;
 
 /// Bounded: senders wait when the inbox is full.
 const INBOX_LIMIT: usize = 1024;

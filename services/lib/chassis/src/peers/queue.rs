@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
-use crate::traffic::Counter;
+use crate::telemetry::traffic::Counter;
 
 const MESSAGES_LIMIT: usize = 4096;
 const BYTES_LIMIT: usize = 64 << 20;

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::mpsc;
 
-use crate::channel::is_address;
+use crate::client::channel::is_address;
 use crate::peers::Peer;
 use crate::{Chassis, Shutdown, Switch};
 

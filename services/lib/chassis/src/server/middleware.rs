@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
 
-use crate::intake::{BufferedBytes, LimitedBody};
-use crate::services::time_left_in_headers;
+use crate::server::body_limits::{BufferedBytes, LimitedBody};
+use crate::server::services::time_left_in_headers;
 use crate::telemetry::{Span, Telemetry, names};
 
 /// Handlers that check the deadline themselves return a more specific error, so they get this much

@@ -91,7 +91,7 @@ mod tests {
 
     use super::*;
     use crate::InboxReceiver;
-    use crate::drive::Item;
+    use crate::driver::event_loop::Item;
 
     /// A protocol that never runs: the tests read its inbox.
     #[derive(Debug)]

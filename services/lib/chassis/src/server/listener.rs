@@ -36,12 +36,12 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tracing::{debug, error, info, warn};
 
-use crate::calls::Calls;
-use crate::channel::Stream;
-use crate::faults::FaultInjector;
-use crate::health::{self, READINESS};
-use crate::observe::{Observer, ViewRequest};
-use crate::role::{listen_error, refuse_clear_text, refuse_public_address};
+use crate::client::channel::Stream;
+use crate::client::health::{self, READINESS};
+use crate::driver::faults::FaultInjector;
+use crate::process::role::{listen_error, refuse_clear_text, refuse_public_address};
+use crate::server::middleware::Calls;
+use crate::server::observe::{Observer, ViewRequest};
 use crate::telemetry::Telemetry;
 use crate::{Chassis, Inbox, Services, Shutdown, Switch, Tls};
 

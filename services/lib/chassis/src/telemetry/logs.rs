@@ -285,7 +285,7 @@ mod tests {
         let first = line(&mut subscription).await;
         assert_eq!((first.level(), &*first.message), (LogLevel::Warn, "link <b>broken</b>"));
         assert_eq!(first.fields, r#"{"address":"1.2.3.4:5","tries":3}"#);
-        assert_eq!((&*first.target, first.cut), ("chassis::logs::tests", false));
+        assert_eq!((&*first.target, first.cut), ("chassis::telemetry::logs::tests", false));
         assert!(first.at_ms > 1_700_000_000_000, "{first:?}");
         let second = line(&mut subscription).await;
         assert_eq!((second.level(), &*second.target), (LogLevel::Error, "event"));

@@ -1,5 +1,5 @@
-//! The guardian on Windows. It runs a single command, in a job object that it joins first, so that
-//! no process can start outside the job. Windows ends all processes of the job when the guardian
+//! The shim on Windows. It runs a single command, in a job object that it joins first, so that
+//! no process can start outside the job. Windows ends all processes of the job when the shim
 //! ends in any way. Orders arrive on its standard input, and the result leaves by a named pipe.
 
 use std::fs::File;
@@ -20,8 +20,8 @@ use super::{CHECK_INTERVAL, Cause, Ended, Event, Launch, Order, Output, PIPE_BYT
 use crate::platform::windows::{
     KILLED, detach_from_terminal, end_children_with_this_process, join_new_job,
 };
-use crate::seed::secret;
-use crate::settings::Environment;
+use crate::process::random::secret;
+use crate::process::settings::Environment;
 
 /// The shell for command lines.
 pub const SHELL: &str = "cmd.exe";
@@ -33,21 +33,21 @@ pub const HAS_LIMITS: bool = false;
 /// The variable with the name of the pipe for the result.
 const RESULT_PIPE: &str = "GUARDIAN_RESULT_PIPE";
 
-/// A guardian, as its parent uses it.
+/// A shim, as its parent uses it.
 #[derive(Debug)]
-pub struct Guardian {
+pub struct Shim {
     child: Child,
     orders: ChildStdin,
     result: Lines<BufReader<NamedPipeServer>>,
 }
 
-impl Guardian {
-    /// Whether a guardian can run another command after the first.
+impl Shim {
+    /// Whether a shim can run another command after the first.
     pub const IS_REUSABLE: bool = false;
 
-    /// Starts a guardian.
+    /// Starts a shim.
     pub fn start() -> io::Result<Self> {
-        let name = format!(r"\\.\pipe\ensemble-guardian-{}", secret());
+        let name = format!(r"\\.\pipe\ensemble-shim-{}", secret());
         let pipe = ServerOptions::new().first_pipe_instance(true).create(&name)?;
         let mut command = super::command(env::current_exe()?);
         command.env(RESULT_PIPE, name);
@@ -58,7 +58,7 @@ impl Guardian {
         Ok(Self { child, orders, result: BufReader::new(pipe).lines() })
     }
 
-    /// Sends an order. An error means that the guardian has died.
+    /// Sends an order. An error means that the shim has died.
     pub async fn order(&mut self, order: &Order) -> io::Result<()> {
         if let Order::Run(_) = order {
             tokio::select! {
@@ -66,13 +66,13 @@ impl Guardian {
                 _ = self.child.wait() => return Err(ErrorKind::UnexpectedEof.into()),
             }
         }
-        // The guardian may have just ended with its command. `next` notices if it has died instead.
+        // The shim may have just ended with its command. `next` notices if it has died instead.
         let _ = self.orders.write_all(&json_line(order)?).await;
         Ok(())
     }
 
     /// Waits for the end of the command, or for output if that is wanted. It is cancel safe. An
-    /// error means that the guardian has died.
+    /// error means that the shim has died.
     pub async fn next(&mut self, wants_output: bool) -> io::Result<Event> {
         tokio::select! {
             line = self.result.next_line() => Event::from_result(line?),
@@ -81,12 +81,12 @@ impl Guardian {
     }
 
     /// Returns the next piece of the output that a command has left after its end. The pipes close
-    /// when the guardian has ended with its job.
+    /// when the shim has ended with its job.
     pub async fn remaining_output(&mut self) -> Option<Output> {
         read_either(&mut self.child).await
     }
 
-    /// Ends a guardian that has failed, and the processes that it has left behind.
+    /// Ends a shim that has failed, and the processes that it has left behind.
     pub async fn kill(mut self) {
         // It may have ended already.
         let _ = self.child.kill().await;
@@ -128,13 +128,13 @@ pub fn adopt_orphans() {
 /// Does nothing: here a command can read the memory of all processes of its user.
 pub fn hide_from_children() {}
 
-/// The guardian waits for these.
+/// The shim waits for these.
 enum Input {
     Order(Order),
     Exit(io::Result<ExitStatus>),
 }
 
-/// The `main` of a guardian.
+/// The `main` of a shim.
 pub(crate) fn run() -> ExitCode {
     // Only the parent could read the reason, and it is gone or sees the pipe close.
     serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)

@@ -13,12 +13,13 @@ use std::{env, io};
 use anyhow::{Context as _, bail, ensure};
 use tracing::{error, info};
 
-use crate::channel::Connector;
-use crate::logs::Logs;
-use crate::platform::guardian;
-use crate::settings::{self, Common, Environment, Settings, Variable};
+use crate::client::channel::Connector;
+use crate::client::health;
+use crate::platform::shim;
+use crate::process::settings::{self, Common, Environment, Settings, Variable};
 use crate::telemetry::Telemetry;
-use crate::{Events, Faults, Shutdown, Tls, Traffic, health, platform, telemetry};
+use crate::telemetry::logs::Logs;
+use crate::{Events, Faults, Shutdown, Tls, Traffic, platform, telemetry};
 
 const CONNECTION_LIMIT: usize = 1 << 20;
 
@@ -128,7 +129,7 @@ pub fn run_role(role: &'static Role, program: &str, arguments: Vec<String>) -> E
             println!("{} {}", role.name, env!("CARGO_PKG_VERSION"));
             return ExitCode::SUCCESS;
         }
-        [guardian::ARGUMENT] => return guardian::run(),
+        [shim::ARGUMENT] => return shim::run(),
         ["health"] => return exit_code(role, probe(role, &environment, "")),
         ["health", service] => return exit_code(role, probe(role, &environment, service)),
         ref given if let Some(option) = given.iter().find(|word| word.starts_with('-')) => {

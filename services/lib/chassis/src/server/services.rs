@@ -14,7 +14,7 @@ use tonic::server::NamedService;
 use tonic::service::Routes;
 use tower::Service;
 
-use crate::serve::grpc_methods;
+use crate::server::listener::grpc_methods;
 
 /// The services that a role offers.
 #[derive(Clone, Default)]

@@ -2,7 +2,7 @@
 //! processes that the command has started when this process dies, asks for it, or no longer renews
 //! the lease: also if this process is frozen.
 //!
-//! It is the same program, started with the argument `guardian`. Orders and results are one JSON
+//! It is the same program, started with the argument `shim`. Orders and results are one JSON
 //! object per line. Its standard output and error are those of the command.
 
 #[cfg(unix)]
@@ -24,18 +24,18 @@ pub use self::unix::*;
 #[cfg(windows)]
 pub use self::windows::*;
 
-/// The argument that makes a role's binary a guardian.
-pub(crate) const ARGUMENT: &str = "guardian";
+/// The argument that makes a role's binary a shim.
+pub(crate) const ARGUMENT: &str = "shim";
 /// How often the deadlines of a running command are checked. The clock may jump forwards while the
 /// machine sleeps, so one long sleep is not enough.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The most bytes of a piece of output: what a pipe holds.
 pub const PIPE_BYTES: usize = 64 << 10;
 
-/// An order to the guardian.
+/// An order to the shim.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// Run a command. The guardian answers with [`Ended`].
+    /// Run a command. The shim answers with [`Ended`].
     Run(Launch),
     /// The command may run until this time of [`clock_ms`].
     Renew(u64),
@@ -44,14 +44,14 @@ pub enum Order {
 }
 
 /// A command to run. Its limits of memory and processes also hold for later commands of the
-/// guardian.
+/// shim.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Launch {
     /// The program and its arguments.
     pub arguments: Vec<String>,
     /// All environment variables.
     pub environment: BTreeMap<String, String>,
-    /// The working directory, if it is not that of the guardian.
+    /// The working directory, if it is not that of the shim.
     pub directory: Option<String>,
     /// What the command reads from its standard input.
     pub input: String,
@@ -73,7 +73,7 @@ pub struct Ended {
     /// The exit code, or 128 + N after signal N. As in a shell, it is 127 if there is no such
     /// program and 126 if it cannot be run.
     pub code: i32,
-    /// Why the guardian stopped it, if it did.
+    /// Why the shim stopped it, if it did.
     pub stopped: Option<Cause>,
     /// Why it could not be started, if it was not.
     pub failure: Option<String>,
@@ -104,12 +104,12 @@ pub struct Output {
 pub enum Event {
     /// It has written something.
     Output(Output),
-    /// It has ended. [`Guardian::remaining_output`] returns the rest of its output.
+    /// It has ended. [`Shim::remaining_output`] returns the rest of its output.
     Ended(Ended),
 }
 
 impl Event {
-    /// Parses the guardian's result. There is no line if the guardian has died.
+    /// Parses the shim's result. There is no line if the shim has died.
     fn from_result(line: Option<String>) -> io::Result<Self> {
         Ok(Self::Ended(serde_json::from_str(&line.ok_or(ErrorKind::UnexpectedEof)?)?))
     }
@@ -156,7 +156,7 @@ impl Launch {
     }
 }
 
-/// The command line that starts a guardian, from a role that was started without arguments of its
+/// The command line that starts a shim, from a role that was started without arguments of its
 /// own.
 fn command(program: PathBuf) -> Command {
     let mut command = Command::new(program);

@@ -13,7 +13,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::channel::Connector;
+use crate::client::channel::Connector;
 use crate::{Shutdown, Tls};
 
 /// The name of the health status that covers all services. It is the same for all systems, so that

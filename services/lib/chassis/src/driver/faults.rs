@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-use crate::status::invalid;
+use crate::server::status::invalid;
 
 /// The injected faults of one process. Clones share them.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,7 @@ use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 use serde::{Deserialize, Serialize};
 use tonic::Code;
 
-use crate::channel::Connector;
+use crate::client::channel::Connector;
 use crate::client::request;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

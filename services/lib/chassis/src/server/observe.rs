@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::logs::{LogSubscription, Logs};
+use crate::telemetry::logs::{LogSubscription, Logs};
 use crate::{Shutdown, Traffic};
 
 /// Events buffered for a slow watcher before it misses some.

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use tonic::Status;
 use tracing::{debug, info, warn};
 
-use crate::channel::{Channel, Connector};
-use crate::queue::{Backoff, Outgoing, Queue};
-use crate::traffic::Counter;
+use crate::client::channel::{Channel, Connector};
+use crate::peers::queue::{Backoff, Outgoing, Queue};
+use crate::telemetry::traffic::Counter;
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
 

@@ -1,0 +1,207 @@
+//! The core of a client whose requests any node can answer.
+//!
+//! It keeps one connection, tries the next node when one fails, and gives up at a deadline. Use it
+//! only for requests that can be repeated safely, because a failed request may have taken effect.
+
+use std::fmt::{self, Display};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::ensure;
+use tokio::time::Instant;
+use tonic::{Code, Request, Response, Status};
+
+use crate::client::channel::{Channel, Connector, is_address, loss, reason};
+
+/// Limits one connection attempt, so that there is time for other nodes.
+const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
+const FIRST_BACKOFF: Duration = Duration::from_millis(20);
+const LONGEST_BACKOFF: Duration = Duration::from_millis(500);
+
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+/// Sends a request once, and keeps the answer.
+type Sending<'a> = dyn Fn(Channel, Duration) -> Boxed<'a, Result<(), Status>> + Sync + 'a;
+
+/// Sends requests to any of several equivalent nodes. Clones share the connection.
+#[derive(Clone, Debug)]
+pub struct AnyNode {
+    connector: Connector,
+    addresses: Arc<[String]>,
+    deadline: Duration,
+    connection: Arc<Mutex<Connection>>,
+}
+
+#[derive(Debug, Default)]
+struct Connection {
+    /// The position of the current node, or of the one to try next.
+    node: usize,
+    channel: Option<Channel>,
+}
+
+/// Why a request failed.
+#[derive(Debug)]
+pub enum CallError {
+    /// No node answered before the deadline. Contains the last error.
+    Unreachable(String),
+    /// A node rejected the request. A retry does not help.
+    Rejected(Status),
+}
+
+impl Display for CallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreachable(problem) => write!(f, "no node answers: {problem}"),
+            Self::Rejected(status) => f.write_str(&reason(status)),
+        }
+    }
+}
+
+impl std::error::Error for CallError {}
+
+impl AnyNode {
+    /// Creates a client of the nodes at these addresses, `host:port`. Each call takes `deadline` at
+    /// most.
+    ///
+    /// # Errors
+    ///
+    /// There is no address, or one is malformed.
+    pub fn new(
+        connector: Connector,
+        addresses: &[String],
+        deadline: Duration,
+    ) -> anyhow::Result<Self> {
+        ensure!(!addresses.is_empty(), "no address of a node is known; give one as HOST:PORT");
+        for address in addresses {
+            ensure!(is_address(address), "{address}: not HOST:PORT, such as 127.0.0.1:50051");
+        }
+        let (addresses, connection) = (addresses.into(), Arc::default());
+        Ok(Self { connector, addresses, deadline, connection })
+    }
+
+    /// The same client with another deadline.
+    #[must_use]
+    pub fn with_deadline(&self, deadline: Duration) -> Self {
+        Self { deadline, ..self.clone() }
+    }
+
+    /// Sends a request until a node answers or rejects it. `send` receives a connection and the
+    /// remaining time.
+    ///
+    /// # Errors
+    ///
+    /// The request was rejected, or no node answered before the deadline.
+    pub async fn call<A, F>(
+        &self,
+        send: impl Fn(Channel, Duration) -> F + Sync,
+    ) -> Result<A, CallError>
+    where
+        A: Send,
+        F: Future<Output = Result<Response<A>, Status>> + Send,
+    {
+        let answer = Mutex::new(None);
+        let send = |channel, left| -> Boxed<'_, Result<(), Status>> {
+            let sending = send(channel, left);
+            let answer = &answer;
+            Box::pin(async move {
+                *answer.lock().expect("no holder panics") = Some(sending.await?.into_inner());
+                Ok(())
+            })
+        };
+        self.repeat(&send).await?;
+        let answer = answer.into_inner().expect("no holder panics");
+        Ok(answer.expect("the last attempt has succeeded"))
+    }
+
+    /// Boxed and without the type of the answer, so that it is compiled once and not for each
+    /// request of each system.
+    fn repeat<'a>(&'a self, send: &'a Sending<'a>) -> Boxed<'a, Result<(), CallError>> {
+        Box::pin(async move {
+            let end = Instant::now() + self.deadline;
+            let (mut problem, mut attempts) = ("the deadline is too short".to_owned(), 0);
+            // The reason of a node that answers says more than the silence of the others.
+            let (mut backoff, mut refusal) = (FIRST_BACKOFF, None);
+            loop {
+                let left = end.saturating_duration_since(Instant::now());
+                if left.is_zero() {
+                    return Err(CallError::Unreachable(refusal.unwrap_or(problem)));
+                }
+                let node = self.connection.lock().expect("no holder panics").node;
+                match self.attempt(node, left, send).await {
+                    Err(CallError::Unreachable(why)) => problem = why,
+                    Err(CallError::Rejected(status)) if status.code() == Code::Unavailable => {
+                        refusal = Some(format!("{}: {}", self.addresses[node], reason(&status)));
+                    }
+                    ended => return ended,
+                }
+                self.leave(node);
+                attempts += 1;
+                if attempts % self.addresses.len() == 0 {
+                    let left = end.saturating_duration_since(Instant::now());
+                    tokio::time::sleep(backoff.min(left)).await;
+                    backoff = (2 * backoff).min(LONGEST_BACKOFF);
+                }
+            }
+        })
+    }
+
+    async fn attempt(
+        &self,
+        node: usize,
+        left: Duration,
+        send: &Sending<'_>,
+    ) -> Result<(), CallError> {
+        let address = &self.addresses[node % self.addresses.len()];
+        let open = self.connection.lock().expect("no holder panics").channel.clone();
+        let channel = match open {
+            Some(channel) => channel,
+            None => {
+                let connected = self.connector.connect(address, left.min(CONNECT_DEADLINE)).await;
+                let channel = connected.map_err(|why| CallError::Unreachable(why.to_string()))?;
+                let mut connection = self.connection.lock().expect("no holder panics");
+                if connection.node == node {
+                    connection.channel = Some(channel.clone());
+                }
+                channel
+            }
+        };
+        match tokio::time::timeout(left, send(channel, left)).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(status)) if loss(&status).is_some() => {
+                Err(CallError::Unreachable(format!("{address}: {}", reason(&status))))
+            }
+            Ok(Err(status)) => Err(CallError::Rejected(status)),
+            Err(_) => Err(CallError::Unreachable(format!("{address}: no answer within {left:?}"))),
+        }
+    }
+
+    /// Switches to the next node, unless another call already did.
+    fn leave(&self, node: usize) {
+        let mut connection = self.connection.lock().expect("no holder panics");
+        if connection.node == node {
+            *connection = Connection { node: (node + 1) % self.addresses.len(), channel: None };
+        }
+    }
+}
+
+/// Limits one attempt of [`AnyNode::call`], so that a frozen node leaves time for the others. That
+/// node may still execute the request when it continues.
+///
+/// # Errors
+///
+/// The call has failed, or the limit has passed.
+pub async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let silent = |_| Status::unavailable(format!("no answer within {limit:?}"));
+    tokio::time::timeout(limit, call).await.map_err(silent)?
+}
+
+/// Creates a request with a timeout.
+pub fn request<T>(message: T, deadline: Duration) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(deadline);
+    request
+}
