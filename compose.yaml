@@ -43,8 +43,8 @@ x-telemetry: &telemetry
     ${OTEL_EXPORTER_OTLP_TRACES_ENDPOINT:-http://console:${CONSOLE_TRACES_PORT:-4317}}
   # In milliseconds.
   OTEL_METRIC_EXPORT_INTERVAL: ${OTEL_METRIC_EXPORT_INTERVAL:-5000}
-  CHASSIS_LOG: ${CHASSIS_LOG:-info}
-  CHASSIS_FAULTS: ${CHASSIS_FAULTS:-}
+  ENSEMBLE_LOG: ${ENSEMBLE_LOG:-info}
+  ENSEMBLE_FAULTS: ${ENSEMBLE_FAULTS:-}
 
 # ── overlay: processes A to F on two hosts ──────────────────────────────────────────────────────
 
@@ -62,7 +62,7 @@ x-overlay-host: &overlay-host
 x-overlay-environment: &overlay-environment
   <<: *telemetry
   # Published ports and the console arrive by the default network.
-  CHASSIS_ALL_INTERFACES: "on"
+  ENSEMBLE_ALL_INTERFACES: "on"
   OVERLAY_CONFIG: /two_hosts_config.json
   # The addresses of the processes, which replace those in the file.
   OVERLAY_ADDRESSES: >-
@@ -227,7 +227,7 @@ x-tasks-worker-environment: &tasks-worker-environment
   TASKS_MASTERS: ${TASKS_MASTERS:-tasks-master:${TASKS_MASTER_PORT:-50061}}
   # Empty: every program and the shell.
   TASKS_PROGRAMS: ${TASKS_PROGRAMS:-}
-  CHASSIS_GRACE_MS: "30000"
+  ENSEMBLE_GRACE_MS: "30000"
 
 # ── tokenring: five nodes that share one lock ───────────────────────────────────────────────────
 
@@ -264,7 +264,7 @@ services:
       # No endpoint for traces, because that is the console itself.
       OTEL_EXPORTER_OTLP_ENDPOINT: ${OTEL_EXPORTER_OTLP_ENDPOINT:-}
       OTEL_METRIC_EXPORT_INTERVAL: ${OTEL_METRIC_EXPORT_INTERVAL:-5000}
-      CHASSIS_LOG: ${CHASSIS_LOG:-info}
+      ENSEMBLE_LOG: ${ENSEMBLE_LOG:-info}
       CONSOLE_ADDRESS: 0.0.0.0:${CONSOLE_PORT:-8080}
       CONSOLE_TRACES: 0.0.0.0:${CONSOLE_TRACES_PORT:-4317}
       # If this is empty, a console in a container generates a token and logs it.

@@ -12,7 +12,7 @@ x-machine: &machine { network_mode: "${MACHINE:-host}", restart: always }
 
 x-environment: &environment
   # A machine may have other networks, which must not reach the processes.
-  CHASSIS_ALL_INTERFACES: "off"
+  ENSEMBLE_ALL_INTERFACES: "off"
   # The console runs on the first machine.
   OTEL_EXPORTER_OTLP_TRACES_ENDPOINT: http://${HOST_1}:${CONSOLE_TRACES_PORT:-4317}
 

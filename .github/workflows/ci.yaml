@@ -45,7 +45,7 @@ jobs:
       - uses: actions/download-artifact@v4
         with: { name: archives }
       - run: ${{ matrix.unpack }}
-      - run: cd ensemble-*/ && ./ensemble prove overlay && ./ensemble prove raft
+      - run: cd ensemble-*/ && ./ensemble test overlay && ./ensemble test raft
 
   release:
     needs: try

@@ -214,7 +214,7 @@ def systems_on_windows() -> None:
             windows.run("health")
         # Wine 8 may never free the UDP port of a process that is killed while it sends or receives.
         faults = ["--without-faults"] if system == "transfer" else []
-        windows.run("prove", system, "--for", "5s", *faults)
+        windows.run("test", system, "--for", "5s", *faults)
 
 
 def processes_with(argument: str) -> set[str]:

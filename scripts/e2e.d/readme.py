@@ -98,7 +98,7 @@ def environment(path: pathlib.Path) -> dict[str, str]:
 def shell(path: pathlib.Path, text: str, *before: str) -> str:
     """Runs a block of commands, and fails if one of them fails."""
     # A shorter proof is the same command, and tests/binary/prove.rs checks every system.
-    text = re.sub(r"^(ensemble prove \w+)$", r"\1 --for 3s", text, flags=re.MULTILINE)
+    text = re.sub(r"^(ensemble test \w+)$", r"\1 --for 3s", text, flags=re.MULTILINE)
     # So is a longer deadline: after a crash, a busy machine needs more than the usual five seconds.
     text = re.sub(r"\bensemble (multicast|raft) ", rf"ensemble \1 --timeout {PATIENCE} ", text)
     # Another node has 300 ms to take over, which a busy machine may miss.

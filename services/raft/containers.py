@@ -28,8 +28,8 @@ def leader() -> str:
 
 
 def bring_up() -> None:
-    """Starts all nodes, with faults for `ensemble prove`, and waits until they are ready."""
-    topology.compose(*PROFILE, "up", "--detach", "--no-build", CHASSIS_FAULTS="on")
+    """Starts all nodes, with faults for `ensemble test`, and waits until they are ready."""
+    topology.compose(*PROFILE, "up", "--detach", "--no-build", ENSEMBLE_FAULTS="on")
     until("every node is ready", lambda: topology.healthy(NODES))
 
 

@@ -24,7 +24,7 @@ spec:
             - name: grpc
               containerPort: 50081
           env:
-            - name: CHASSIS_LISTEN
+            - name: ENSEMBLE_LISTEN
               value: 0.0.0.0:50081
             - name: POD_NAME
               valueFrom:

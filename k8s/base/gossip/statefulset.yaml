@@ -17,7 +17,7 @@ spec:
             - name: grpc
               containerPort: 50101
           env:
-            - name: CHASSIS_LISTEN
+            - name: ENSEMBLE_LISTEN
               value: 0.0.0.0:50101
             # A member's id is the number that its name ends with.
             - name: GOSSIP_ID

@@ -20,7 +20,7 @@ spec:
             - name: grpc
               containerPort: 50111
           env:
-            - name: CHASSIS_LISTEN
+            - name: ENSEMBLE_LISTEN
               value: 0.0.0.0:50111
             - name: MULTICAST_ID
               valueFrom:

@@ -26,7 +26,7 @@ spec:
             - name: grpc
               containerPort: 50071
           env:
-            - name: CHASSIS_LISTEN
+            - name: ENSEMBLE_LISTEN
               value: 0.0.0.0:50071
             # The id of a node is the number at the end of its name.
             - name: RAFT_ID

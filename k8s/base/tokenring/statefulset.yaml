@@ -23,7 +23,7 @@ spec:
             - name: grpc
               containerPort: 50091
           env:
-            - name: CHASSIS_LISTEN
+            - name: ENSEMBLE_LISTEN
               value: 0.0.0.0:50091
             - name: TOKENRING_ID
               valueFrom:

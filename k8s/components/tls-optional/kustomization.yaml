@@ -16,5 +16,5 @@ patches:
             containers:
               - name: role
                 env:
-                  - name: CHASSIS_TLS_OPTIONAL
+                  - name: ENSEMBLE_TLS_OPTIONAL
                     value: "on"

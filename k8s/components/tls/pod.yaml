@@ -12,7 +12,7 @@ spec:
       containers:
         - name: role
           env:
-            - name: CHASSIS_TLS_DIR
+            - name: ENSEMBLE_TLS_DIR
               value: /tls
           volumeMounts:
             - name: tls

@@ -90,7 +90,7 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     };
     let ports: [SocketAddr; 8] = free_addresses();
     let mut ours = Command::new(env!("CARGO_BIN_EXE_broker"));
-    ours.env_clear().env("CHASSIS_TIED", "on");
+    ours.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on");
     ours.env("BROKER_SERVICE_PORT", ports[0].port().to_string());
     ours.env("BROKER_SIDE_PORT", ports[1].port().to_string());
     // The four ports of the lab.

@@ -12,7 +12,7 @@
 //! | `role.rs` | the processes `broker`, `broker-prime` and `broker-gcd`, and their settings |
 //! | `commands.rs` | `ensemble broker …`, which is also the form in the console |
 //! | `checks.rs` | its guarantee, checked on the state that the broker reports |
-//! | `workload.rs` | what `ensemble prove broker` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test broker` does, and the rules that it can break |
 
 mod checks;
 mod client;

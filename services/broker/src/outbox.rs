@@ -19,7 +19,7 @@ pub(crate) const MESSAGE_OVERHEAD: usize = 256;
 /// Short messages are written together, up to this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A queue of encoded messages. Clones share it. Callers check [`Outbox::bytes`] to bound it.
+/// A queue of encoded messages. Clones share it. PendingRequests check [`Outbox::bytes`] to bound it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox(Arc<Inner>);
 

@@ -58,7 +58,7 @@ impl Broker {
 
     /// Serves a peer until it disconnects or breaks a rule.
     pub(crate) async fn serve(self, port: Port, stream: TcpStream) {
-        match self.converse(port, stream).await {
+        match self.simulate_service(port, stream).await {
             Err(reason) if reason.kind() == io::ErrorKind::InvalidData => {
                 tracing::warn!(?port, %reason, "connection closed");
             }
@@ -67,7 +67,7 @@ impl Broker {
         }
     }
 
-    async fn converse(&self, port: Port, stream: TcpStream) -> io::Result<()> {
+    async fn simulate_service(&self, port: Port, stream: TcpStream) -> io::Result<()> {
         let mut shutdown = self.shutdown.clone();
         let limit = self.limits.max_message_bytes;
         let (peer, input, output) = tokio::select! {

@@ -1,13 +1,13 @@
-//! What `ensemble prove broker` does: clients send several requests at once, and compare the
+//! What `ensemble test broker` does: clients send several requests at once, and compare the
 //! answers.
 
-mod flaws;
+mod bugs;
 
 use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use prove::{CallInProgress, Client, Failure, Faults, History, Judgement, Workload};
+use fault_test::{CallInProgress, CheckResult, Client, Failure, History, NemesisConfig, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -28,12 +28,12 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(ask(client)),
     finish: None,
     judge,
-    faults: Faults {
+    faults: NemesisConfig {
         at_once: |nodes| nodes,
         is_target: |view| view["service_port"].is_u64(),
-        ..Faults::of_processes("broker")
+        ..NemesisConfig::of_processes("broker")
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 /// Draws an operation and its input.
@@ -103,9 +103,9 @@ async fn ask_all(
     Ok(())
 }
 
-fn judge(history: &History) -> Vec<Judgement> {
+fn judge(history: &History) -> Vec<CheckResult> {
     let title = "Every answer is right, and belongs to its request, which has no other";
-    vec![history.judge_answers("broker/right-answers", title, |input, answer| {
+    vec![history.check_responses("broker/right-answers", title, |input, answer| {
         let line = line(input);
         match self::answer(line) {
             _ if line.is_empty() => Err(format!("there is no request for the answer {answer}")),

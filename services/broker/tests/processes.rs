@@ -47,7 +47,7 @@ impl Broker {
 
     async fn with(settings: &[(&'static str, &str)]) -> Self {
         let addresses = PORTS.map(|_| free_address());
-        let mut variables = vec![("CHASSIS_CONNECTIONS", "6000".to_owned())];
+        let mut variables = vec![("ENSEMBLE_CONNECTIONS", "6000".to_owned())];
         variables.extend(settings.iter().map(|&(name, value)| (name, value.to_owned())));
         variables.extend(PORTS.into_iter().zip(addresses.iter().map(|address| port_of(address))));
         let process = Process::start(env!("CARGO_BIN_EXE_broker"), variables);

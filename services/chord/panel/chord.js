@@ -6,7 +6,7 @@ import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
 import { count, cut, short, some, span } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
-import { Token, enter, leave, walk } from "/page/token.js";
+import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { clamp, list, number, place, record, text } from "/page/values.js";
 
 const HOP_MS = 800;
@@ -36,7 +36,7 @@ export class Drawing {
     this.keyed = new Keyed(
       this.tokens,
       (_key, { node }) =>
-        new Token(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: this.radius,
           label: false,
         }),
@@ -63,7 +63,7 @@ export class Drawing {
       },
       (made, item) => this.drawLabel(made, item),
     );
-    walk(this.picture, () => [...this.keyed.made.values()]);
+    walk(this.picture, () => [...this.keyed.elements.values()]);
     this.rows = element("tbody#chord-table");
     this.keyedRows = new Keyed(this.rows, (key) => row(key, app), drawRow).inOrder();
     this.hops = element("ol.hops#chord-path");
@@ -177,7 +177,7 @@ export class Drawing {
     );
     this.keyedLabels.show(members.map((each) => [each.node.key, each]));
     this.keyed.show(members.map((each) => [each.node.key, each]));
-    enter(this.keyed.made.values());
+    enter(this.keyed.elements.values());
     this.drawFingers(members.find((each) => each.node.key === app.chosen));
     if (jumped) this.flights.clear();
     this.react(app.state, jumped);

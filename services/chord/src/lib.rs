@@ -13,7 +13,7 @@
 //! | `client.rs` | the typed client |
 //! | `commands.rs` | `ensemble chord …`, which is also the form in the console |
 //! | `checks.rs` | its guarantees, checked on the views of its nodes |
-//! | `workload.rs` | what `ensemble prove chord` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test chord` does, and the rules that it can break |
 
 mod checks;
 pub mod client;

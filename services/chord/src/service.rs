@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use chassis::peers::{Identity, Peers};
 use chassis::telemetry::Span;
-use chassis::{Callers, Chassis, EffectHandler, Events, Inbox, Services, Shutdown};
+use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown};
 use chord_protocol::{
-    Chord, Event, Joined, Message, Mode, Notice, Peer, Performed, Record, Refusal, Request, View,
+    Chord, Event, Joined, Message, Mode, Notification, Peer, Performed, Record, Refusal, Request,
+    View,
 };
 use proto::ensemble::chord::v1::node_service_server::NodeServiceServer;
 use protocol::{Input, NodeId};
@@ -57,7 +58,7 @@ pub(crate) struct Service(Arc<Shared>);
 struct Shared {
     node: Node,
     inbox: Inbox<Chord>,
-    callers: Callers<Chord, Result<Performed, Refusal>>,
+    callers: PendingRequests<Chord, Result<Performed, Refusal>>,
     peers: Peers<Chord>,
     lookup_spans: LookupSpans,
     events: Events,
@@ -91,7 +92,7 @@ impl Service {
         let seeds = node.registry.is_none().then(|| contacts.iter().map(transport_peer).collect());
         let identity = Identity { system, version: VERSION, cluster, me, seeds };
         Self(Arc::new(Shared {
-            callers: Callers::new(inbox.clone(), Request::Forget),
+            callers: PendingRequests::new(inbox.clone(), Request::Forget),
             peers: Peers::with_hooks(chassis, identity, inbox.clone(), node.clone()),
             lookup_spans: LookupSpans::new(&chassis.telemetry),
             metrics: Metrics::new(&chassis.telemetry.meter()),
@@ -124,7 +125,7 @@ impl Service {
             warn!(
                 successor = ?view.successors.first(),
                 ignored_messages = view.totals.ignored,
-                "still joining the ring; CHASSIS_LOG=debug shows why links fail"
+                "still joining the ring; ENSEMBLE_LOG=debug shows why links fail"
             );
         }
     }
@@ -224,19 +225,19 @@ impl EffectHandler<Chord> for Service {
         true
     }
 
-    fn notify(&mut self, notice: Notice) {
-        match notice {
-            Notice::Performed(ticket, outcome) => {
+    fn notify(&mut self, notification: Notification) {
+        match notification {
+            Notification::Performed(request_id, outcome) => {
                 if let Err(refusal) = outcome {
                     self.0.metrics.count_refused(refusal);
                 }
-                self.0.callers.settle(ticket, outcome);
+                self.0.callers.settle(request_id, outcome);
             }
-            Notice::Joined(joined) => self.on_joined(&joined),
-            Notice::Left => {
+            Notification::Joined(joined) => self.on_joined(&joined),
+            Notification::Left => {
                 self.0.left.send_replace(true);
             }
-            Notice::Event(event) => self.publish_event(&event),
+            Notification::Event(event) => self.publish_event(&event),
         }
     }
 

@@ -1,12 +1,14 @@
-//! What `ensemble prove chord` does: clients save keys, and find them again. In the end all saved
+//! What `ensemble test chord` does: clients save keys, and find them again. In the end all saved
 //! keys have to be there.
 
-mod flaws;
+mod bugs;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use prove::{Call, Client, Failure, FaultKind, Faults, History, Judgement, Violation, Workload};
+use fault_test::{
+    Call, CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Violation, Workload,
+};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -26,7 +28,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(save_and_find(client)),
     finish: Some(|client| Box::pin(read_saved(client))),
     judge: |history| vec![loses_nothing(history), returns_saved_values(history)],
-    faults: Faults {
+    faults: NemesisConfig {
         role: "chord-node",
         kinds: FaultKind::ALL,
         // Each key is on three nodes.
@@ -35,7 +37,7 @@ pub static WORKLOAD: Workload = Workload {
         // Everything is in memory: the keys have to be copied again.
         repair: Duration::from_secs(5),
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 fn connect(client: &Client) -> Result<client::Client, Error> {
@@ -108,7 +110,7 @@ fn key(call: &Call) -> &str {
     call.input["key"].as_str().unwrap_or_default()
 }
 
-fn loses_nothing(history: &History) -> Judgement {
+fn loses_nothing(history: &History) -> CheckResult {
     let read = history.answered("read");
     let read = read.map(|(place, call, answer)| (key(call), (place, answer["found"].is_string())));
     let read: BTreeMap<_, _> = read.collect();
@@ -126,12 +128,12 @@ fn loses_nothing(history: &History) -> Judgement {
         });
     }
     let title = "No saved key is lost while fewer than three nodes fail at once";
-    Judgement::new("chord/loses-nothing", title, checked, violation)
+    CheckResult::new("chord/loses-nothing", title, checked, violation)
 }
 
-fn returns_saved_values(history: &History) -> Judgement {
+fn returns_saved_values(history: &History) -> CheckResult {
     let title = "A key that is found has the value that was saved";
-    history.judge_answers("chord/saved-values", title, |input, answer| {
+    history.check_responses("chord/saved-values", title, |input, answer| {
         let key = input["key"].as_str().unwrap_or_default();
         match answer["found"].as_str() {
             Some(found) if found != value(key) => Err(format!("{key} has the value {found:?}")),

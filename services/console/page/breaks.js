@@ -18,8 +18,8 @@ const REQUESTS = {
     direction: part("direction").value,
   }),
   delay: () => ({
-    least_ms: value("least"),
-    most_ms: Math.max(value("least"), value("most")),
+    min_ms: value("least"),
+    max_ms: Math.max(value("least"), value("most")),
   }),
   drop: () => ({ probability: value("percent") / 100 }),
 };
@@ -89,7 +89,7 @@ export class Breaks {
       part("note"),
       !app.live
         ? "The page shows past data. Go live to inject faults."
-        : "Fault injection is off for this node. Restart it with CHASSIS_FAULTS=on.",
+        : "Fault injection is off for this node. Restart it with ENSEMBLE_FAULTS=on.",
     );
     const peers = nodesOf(app.state, node.system).filter(
       (each) => each.key !== node.key && !each.role.includes("registry"),

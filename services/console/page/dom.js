@@ -74,10 +74,10 @@ export class Keyed {
     let before = null;
     for (const [key, item] of items) {
       there.add(key);
-      let child = this.made.get(key);
+      let child = this.elements.get(key);
       if (!child) {
         child = this.make(key, item);
-        this.made.set(key, child);
+        this.elements.set(key, child);
       }
       const node = child.node ?? child;
       const next = before === null ? this.parent.firstChild : before.nextSibling;
@@ -86,9 +86,9 @@ export class Keyed {
       before = node;
       this.update(child, item, key);
     }
-    for (const [key, child] of this.made) {
+    for (const [key, child] of this.elements) {
       if (there.has(key)) continue;
-      this.made.delete(key);
+      this.elements.delete(key);
       this.leave(child.node ?? child);
     }
     return this;
@@ -96,8 +96,8 @@ export class Keyed {
 
   /** Removes all children, so that they are created again. */
   reset() {
-    for (const child of this.made.values()) (child.node ?? child).remove();
-    this.made.clear();
+    for (const child of this.elements.values()) (child.node ?? child).remove();
+    this.elements.clear();
   }
 
   inOrder() {

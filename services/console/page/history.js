@@ -4,7 +4,7 @@
 import { fetchJson } from "./http.js";
 import { Stream } from "./stream.js";
 import { ACTIONS_LIMIT, EVENTS_LIMIT, advanced, nothing, restored } from "./state.js";
-import { Tape, asFrame, opened } from "./tape.js";
+import { Recording, asFrame, opened } from "./recording.js";
 import { clamp, number, record } from "./values.js";
 
 const BACKFILL_MS = 5 * 60_000;
@@ -58,7 +58,7 @@ export class History {
 
   snapshot(data) {
     const first = this.tape === null;
-    if (first) this.tape = new Tape(data);
+    if (first) this.tape = new Recording(data);
     else this.tape.record(asFrame(this.live, data));
     this.live = restored(this.live, data);
     this.hear(!first);

@@ -70,7 +70,7 @@ export class Lines {
     setText(
       this.note,
       this.wrong ??
-        (this.rows.made.size > 0
+        (this.rows.elements.size > 0
           ? ""
           : file
             ? "A saved history has no logs."

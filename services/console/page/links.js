@@ -73,7 +73,7 @@ function make(id) {
     mark: svg("g.link-mark", badge("cut")),
   };
   return {
-    ...made,
+    ...elements,
     node: svg(
       "g.link",
       { role: "img", "data-link": id },

@@ -6,7 +6,7 @@ import { cut, some, title } from "./format.js";
 import { overview } from "./layout.js";
 import { Links } from "./links.js";
 import { HEALTH, links } from "./state.js";
-import { Token, enter, leave, walk } from "./token.js";
+import { NodeGlyph, enter, leave, walk } from "./glyph.js";
 
 /** The drawing alone, which the traces view also uses. */
 export class OverviewPicture {
@@ -32,14 +32,14 @@ export class OverviewPicture {
     this.keyed = new Keyed(
       this.tokens,
       (_key, node) =>
-        new Token(node, (key, byKeyboard) => app.choose(key, byKeyboard), { radius: unit() * 1.5 }),
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), { radius: unit() * 1.5 }),
       (token, node) => {
         token.place(this.layout.places.get(node.key));
         token.update(node, app.now, app.chosen === node.key);
       },
       leave,
     );
-    walk(this.picture, () => [...this.keyed.made.values()]);
+    walk(this.picture, () => [...this.keyed.elements.values()]);
   }
 
   update(app) {
@@ -80,13 +80,13 @@ export class OverviewPicture {
       this.links.show(links(state), this.layout.places, app.chosen);
     }
     this.keyed.show(state.nodes);
-    enter(this.keyed.made.values());
+    enter(this.keyed.elements.values());
   }
 }
 
 function box(key) {
   const made = { rect: svg("rect"), label: svg("text") };
-  return { node: svg("g", { "data-box": key }, made.rect, made.label), ...made };
+  return { node: svg("g", { "data-box": key }, made.rect, made.label), ...elements };
 }
 
 function place(made, { box: at, label, kind, size }) {

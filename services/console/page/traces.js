@@ -110,7 +110,7 @@ export class TracesView {
     if (this.service.value) query.set("service", this.service.value);
     if (this.node.value.trim()) query.set("node", this.node.value.trim());
     if (this.text.value.trim()) query.set("text", this.text.value.trim());
-    if (Number(this.least.value) > 0) query.set("least_ms", this.least.value);
+    if (Number(this.least.value) > 0) query.set("min_ms", this.least.value);
     if (this.errors.checked) query.set("errors", "1");
     return query;
   }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use axum::body::Bytes;
-use chassis::client::inject::{Direction, Fault};
+use chassis::client::inject::{Direction, Injection};
 use command::checks::Guarantee;
 use serde::Serialize;
 use serde_json::Value;
@@ -65,19 +65,19 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    pub(crate) fn apply(&mut self, fault: &Fault, at: u64) {
+    pub(crate) fn apply(&mut self, fault: &Injection, at: u64) {
         match fault {
-            Fault::Suspend { for_ms } => self.suspended_until = Some(at + u64::from(*for_ms)),
-            Fault::Crash | Fault::Heal => *self = Self::default(),
-            Fault::Cut { peers, direction } => {
+            Injection::Suspend { for_ms } => self.suspended_until = Some(at + u64::from(*for_ms)),
+            Injection::Crash | Injection::Heal => *self = Self::default(),
+            Injection::Cut { peers, direction } => {
                 let cut = Cut { peers: peers.clone(), direction: *direction };
                 // The same cut twice is one cut.
                 if !self.cut.contains(&cut) {
                     self.cut.push(cut);
                 }
             }
-            Fault::Delay { least_ms, most_ms } => self.delay = Some((*least_ms, *most_ms)),
-            Fault::Drop { probability } => self.drop = Some(*probability),
+            Injection::Delay { min_ms, max_ms } => self.delay = Some((*min_ms, *max_ms)),
+            Injection::Drop { probability } => self.drop = Some(*probability),
         }
     }
 }
@@ -184,14 +184,14 @@ mod tests {
         let mut faults = Faults::default();
         let cut = |peer: &str| {
             let (peers, direction) = (vec![peer.to_owned()], Direction::Both);
-            Fault::Cut { peers, direction }
+            Injection::Cut { peers, direction }
         };
         for peer in ["2", "2", "3", "2"] {
             faults.apply(&cut(peer), 1_000);
         }
         let peers = faults.cut.iter().flat_map(|cut| &cut.peers).collect::<Vec<_>>();
         assert_eq!(peers, ["2", "3"]);
-        faults.apply(&Fault::Heal, 1_000);
+        faults.apply(&Injection::Heal, 1_000);
         assert_eq!(faults, Faults::default());
     }
 }

@@ -128,7 +128,7 @@ fn has_secret(settings: &Environment) -> bool {
     let systems = catalog::PANELS.iter().map(|panel| panel.system.to_uppercase());
     let mut names = systems
         .flat_map(|system| ["TOKEN", "TOKEN_FILE", "KEY"].map(|kind| format!("{system}_{kind}")));
-    settings.get("CHASSIS_TLS_DIR").is_some() || names.any(|name| settings.get(&name).is_some())
+    settings.get("ENSEMBLE_TLS_DIR").is_some() || names.any(|name| settings.get(&name).is_some())
 }
 
 /// Returns the token to log in with, and what follows the URL of the page in the log.
@@ -144,18 +144,19 @@ fn login(given: Option<String>, address: SocketAddr, has_secret: bool) -> (Optio
 }
 
 /// What `ensemble up` says when it has started a role with these settings.
-pub fn notices(role: &str, settings: &Environment) -> Vec<&'static str> {
+pub fn notifications(role: &str, settings: &Environment) -> Vec<&'static str> {
     let is_generated =
         role == CONSOLE.name && has_secret(settings) && settings.get("CONSOLE_TOKEN").is_none();
-    let notice = "The console demands a login: `ensemble logs console` shows a link with its token";
-    is_generated.then_some(notice).into_iter().collect()
+    let notification =
+        "The console demands a login: `ensemble logs console` shows a link with its token";
+    is_generated.then_some(notification).into_iter().collect()
 }
 
 async fn start(chassis: Chassis) -> anyhow::Result<()> {
     let config = Config::new(chassis.environment.read()?)?;
     let reports = fleet::watch(&chassis.connector, &config.targets);
     let secure = chassis.connector.is_secure();
-    // Not `config.address`, because CHASSIS_LISTEN replaces it.
+    // Not `config.address`, because ENSEMBLE_LISTEN replaces it.
     let (token, hint) = login(config.token, chassis.address, has_secret(&chassis.environment));
     if token.is_some() {
         chassis::platform::shim::hide_from_children();
@@ -217,7 +218,7 @@ mod tests {
             login(None, address.parse().expect("an address"), has_secret(&settings)).0
         };
         assert_eq!(token("127.0.0.1:8080", "GITHUB_TOKEN"), None);
-        for variable in ["TASKS_TOKEN", "TASKS_TOKEN_FILE", "TRANSFER_KEY", "CHASSIS_TLS_DIR"] {
+        for variable in ["TASKS_TOKEN", "TASKS_TOKEN_FILE", "TRANSFER_KEY", "ENSEMBLE_TLS_DIR"] {
             assert!(token("127.0.0.1:8080", variable).is_some(), "{variable}");
         }
         let drawn = ["0.0.0.0:8080", "10.0.0.1:8080"].map(|address| token(address, "HOME"));

@@ -1,6 +1,6 @@
 //! The observed state of the cluster: its nodes, the changes since the last frame, and the history.
 //!
-//! This is a plain value. Callers pass the current time.
+//! This is a plain value. PendingRequests pass the current time.
 
 mod history;
 #[cfg(test)]

@@ -18,7 +18,7 @@ use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use chassis::client::channel::Connector;
-use chassis::client::inject::Fault;
+use chassis::client::inject::Injection;
 use chassis::telemetry::Telemetry;
 use chassis::{Chassis, Environment, Shutdown};
 use command::Cache;
@@ -205,7 +205,7 @@ async fn logs(State(console): State<Console>, Query(query): Query<LogQuery>) -> 
 struct FaultRequest {
     node: String,
     #[serde(flatten)]
-    fault: Fault,
+    fault: Injection,
 }
 
 /// `POST /break`: injects a fault into a node, or heals it.
@@ -221,7 +221,7 @@ async fn inject_fault(State(console): State<Console>, Json(body): Json<FaultRequ
             .inject(&console.0.connector, &address)
             .await
             .map_err(|reason| format!("{key}: {reason}")),
-        false => Err(format!("fault injection is off for {key}; start it with CHASSIS_FAULTS=on")),
+        false => Err(format!("fault injection is off for {key}; start it with ENSEMBLE_FAULTS=on")),
     };
     let answer = result.as_ref().err().map_or(Value::Null, |reason| json!({ "error": reason }));
     let text = format!("{} {key}", fault.name());

@@ -28,8 +28,9 @@ pub(crate) fn remove_generated_tokens(settings: &mut Settings, mounts: &[(String
 }
 
 /// Returns what the user should know about a service, such as who can use it.
-pub(crate) fn notices(unit: &Unit) -> Vec<String> {
+pub(crate) fn notifications(unit: &Unit) -> Vec<String> {
     let settings = unit.environment.clone().into_iter().collect();
-    let of_systems = catalog::NOTICES.iter().flat_map(|notices| notices(unit.role.name, &settings));
-    of_systems.chain(console::notices(unit.role.name, &settings)).map(str::to_owned).collect()
+    let of_systems =
+        catalog::NOTICES.iter().flat_map(|notifications| notifications(unit.role.name, &settings));
+    of_systems.chain(console::notifications(unit.role.name, &settings)).map(str::to_owned).collect()
 }

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail};
-use chassis::{Common, Role, Settings as _};
+use chassis::{CommonSettings, Role, Settings as _};
 
 use crate::nearest::nearest;
 use crate::topology::Unit;
 
 /// Settings that the supervisor decides, and what to do instead.
 const RESERVED: [(&str, &str); 2] = [
-    ("CHASSIS_TLS_DIR", "each service has its own certificate; use --certs FOLDER"),
-    ("CHASSIS_TIED", "services always end with their supervisor; unset it"),
+    ("ENSEMBLE_TLS_DIR", "each service has its own certificate; use --certs FOLDER"),
+    ("ENSEMBLE_EXIT_WITH_PARENT", "services always end with their supervisor; unset it"),
 ];
 
 /// The variables of the user's environment and of `.env`.
@@ -82,7 +82,7 @@ impl UserSettings {
             unit.address = unit.role.check(&variables).with_context(service)?;
             unit.other_addresses = (unit.role.other_addresses)(&variables).with_context(service)?;
             if unit.address.ip().is_loopback() {
-                unit.environment.entry("CHASSIS_FAULTS".to_owned()).or_insert("on".to_owned());
+                unit.environment.entry("ENSEMBLE_FAULTS".to_owned()).or_insert("on".to_owned());
             }
         }
         Ok(warnings)
@@ -91,9 +91,11 @@ impl UserSettings {
 
 /// Returns the names of all settings of a role.
 fn settings(role: &Role) -> impl Iterator<Item = String> {
-    [role.variables, (Common::PREFIX, Common::VARIABLES)].into_iter().flat_map(|(prefix, all)| {
-        all.iter().map(move |variable| format!("{prefix}{}", variable.field.to_uppercase()))
-    })
+    [role.variables, (CommonSettings::PREFIX, CommonSettings::VARIABLES)].into_iter().flat_map(
+        |(prefix, all)| {
+            all.iter().map(move |variable| format!("{prefix}{}", variable.field.to_uppercase()))
+        },
+    )
 }
 
 /// Fails if one value cannot stand for the values that the compose file gives these services.
@@ -120,7 +122,7 @@ fn check_replaceable(name: &str, units: &[&mut Unit], conflict: Conflict) -> Res
 fn unknown(name: &str, units: &[Unit]) -> Result<Option<String>> {
     let mut warning = None;
     for role in units.iter().map(|unit| unit.role) {
-        let prefixes = [role.variables.0, Common::PREFIX];
+        let prefixes = [role.variables.0, CommonSettings::PREFIX];
         let Some(prefix) = prefixes.into_iter().find(|prefix| name.starts_with(prefix)) else {
             continue;
         };

@@ -46,7 +46,7 @@ pub(crate) struct ServiceState {
     pub(crate) state: Phase,
     /// What `ensemble up` says about it.
     #[serde(default)]
-    pub(crate) notices: Vec<String>,
+    pub(crate) notifications: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -278,7 +278,7 @@ mod tests {
             started_unix_ms: Some(1),
             restarts: 2,
             state: Phase::Healthy,
-            notices: Vec::new(),
+            notifications: Vec::new(),
         };
         let state = State {
             pid: 3,

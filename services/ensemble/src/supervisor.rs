@@ -350,7 +350,7 @@ impl Services {
     fn handle_report(&mut self, Report { position, change }: Report) {
         let service = &mut self.state.services[position];
         let name = service.service.clone();
-        let notice = match change {
+        let notification = match change {
             Change::Started { pid } => {
                 service.state = Phase::Starting;
                 service.pid = Some(pid);
@@ -389,7 +389,7 @@ impl Services {
             }
         };
         self.phases[position].send_replace(service.state);
-        if let Some((level, message)) = notice {
+        if let Some((level, message)) = notification {
             self.log(level, message);
         }
         if let Err(error) = self.folder.write(&self.state) {
@@ -455,7 +455,7 @@ fn waiting(unit: &Unit) -> ServiceState {
         started_unix_ms: None,
         restarts: 0,
         state: Phase::Waiting,
-        notices: security::notices(unit),
+        notifications: security::notifications(unit),
     }
 }
 

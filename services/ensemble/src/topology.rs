@@ -429,13 +429,13 @@ impl Topology {
             environment.insert(variable.clone(), value);
         }
         // Only a container has several networks.
-        environment.remove("CHASSIS_ALL_INTERFACES");
+        environment.remove("ENSEMBLE_ALL_INTERFACES");
         if let Some(certs) = &selection.certs {
             let folder = certs.join(name).display().to_string();
-            environment.insert("CHASSIS_TLS_DIR".to_owned(), folder);
+            environment.insert("ENSEMBLE_TLS_DIR".to_owned(), folder);
         }
         // The child stops when its standard input closes, so that it does not outlive its parent.
-        environment.insert("CHASSIS_TIED".to_owned(), "on".to_owned());
+        environment.insert("ENSEMBLE_EXIT_WITH_PARENT".to_owned(), "on".to_owned());
         environment
     }
 

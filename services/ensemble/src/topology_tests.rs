@@ -83,10 +83,10 @@ fn overlay_has_six_roles_and_the_console() {
     let config = repository().join(catalog::FILES[0].0);
     assert_eq!(unit.environment["OVERLAY_CONFIG"], config.display().to_string());
     assert_eq!(unit.mounts, [MountedPath { path: config, is_volume: false }]);
-    assert_eq!(unit.environment["CHASSIS_TIED"], "on");
+    assert_eq!(unit.environment["ENSEMBLE_EXIT_WITH_PARENT"], "on");
     assert_eq!(unit.environment["PATH"], "/bin");
     assert_eq!(unit.environment["OTEL_RESOURCE_ATTRIBUTES"], "a=b");
-    for absent in ["SECRET", "OTEL_SERVICE_NAME", "OTEL_EXPORTER_OTLP_ENDPOINT", "CHASSIS_TLS_DIR"]
+    for absent in ["SECRET", "OTEL_SERVICE_NAME", "OTEL_EXPORTER_OTLP_ENDPOINT", "ENSEMBLE_TLS_DIR"]
     {
         assert!(!unit.environment.contains_key(absent), "{absent}");
     }
@@ -184,11 +184,11 @@ fn every_setting_reaches_its_role_or_is_rejected() {
 
 #[test]
 fn settings_reach_only_the_roles_that_have_them() {
-    let variables = [("TASKS_SLOTS", "9"), ("CHASSIS_GRACE_MS", "7"), ("TASKS_OF_TODAY", "x")];
+    let variables = [("TASKS_SLOTS", "9"), ("ENSEMBLE_GRACE_MS", "7"), ("TASKS_OF_TODAY", "x")];
     let (plan, warnings) = configured("tasks", &variables).expect("a plan");
     for Unit { role, environment, .. } in &plan.units {
         assert_eq!(environment.contains_key("TASKS_SLOTS"), role.name == "task-worker");
-        assert_eq!(environment["CHASSIS_GRACE_MS"], "7");
+        assert_eq!(environment["ENSEMBLE_GRACE_MS"], "7");
     }
     assert!(matches!(&warnings[..], [only] if only.starts_with("TASKS_OF_TODAY")), "{warnings:?}");
 }
@@ -198,7 +198,7 @@ fn setting_that_cannot_take_effect_is_an_error() {
     for (name, expected) in [
         ("RAFT_HEARTBEAT", "did you mean RAFT_HEARTBEAT_MS?"),
         ("RAFT_DIRECTORY", "raft-1 and raft-2 each need their own value"),
-        ("CHASSIS_TLS_DIR", "use --certs"),
+        ("ENSEMBLE_TLS_DIR", "use --certs"),
     ] {
         let error = configured("raft", &[(name, "1")]).err().expect(name).to_string();
         assert!(error.contains(expected), "{error}");
@@ -207,10 +207,10 @@ fn setting_that_cannot_take_effect_is_an_error() {
 
 #[test]
 fn faults_are_on_only_on_loopback() {
-    let faults = |unit: &Unit| unit.environment.get("CHASSIS_FAULTS").cloned();
+    let faults = |unit: &Unit| unit.environment.get("ENSEMBLE_FAULTS").cloned();
     let (plan, _) = configured("raft", &[]).expect("a plan");
     assert_eq!(faults(nodes(&plan)[0]).as_deref(), Some("on"));
-    let (plan, _) = configured("raft", &[("CHASSIS_FAULTS", "off")]).expect("a plan");
+    let (plan, _) = configured("raft", &[("ENSEMBLE_FAULTS", "off")]).expect("a plan");
     assert_eq!(faults(nodes(&plan)[0]).as_deref(), Some("off"));
     let caller = environment(&[]);
     let topology = repository_topology(&caller);
@@ -218,7 +218,7 @@ fn faults_are_on_only_on_loopback() {
     let mut plan = topology.plan(&selection, &caller).expect("a plan");
     topology.settings.apply(&mut plan.units, Conflict::Replace).expect("valid");
     assert_eq!(faults(nodes(&plan)[0]), None);
-    assert!(!nodes(&plan)[0].environment.contains_key("CHASSIS_ALL_INTERFACES"));
+    assert!(!nodes(&plan)[0].environment.contains_key("ENSEMBLE_ALL_INTERFACES"));
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn services_use_their_own_certificates() {
     let selection = Selection { certs: Some("/certs".into()), ..Selection::default() };
     let plan = repository_topology(&caller).plan(&selection, &caller).expect("a plan");
     let environment = &plan.units[2].environment;
-    assert_eq!(environment["CHASSIS_TLS_DIR"], "/certs/overlay-b");
+    assert_eq!(environment["ENSEMBLE_TLS_DIR"], "/certs/overlay-b");
     assert_eq!(environment["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"], "https://127.0.0.1:4317");
 }
 

@@ -24,12 +24,13 @@ pub(crate) fn welcome(state: &State, took: Duration, folder: &Folder) -> String 
     let headline = paint(Colour::Green, headline);
     let page = page(state)
         .map_or_else(String::new, |page| format!("Console: {}\n", paint(Colour::Green, page)));
-    let notices = state.services.iter().flat_map(|service| &service.notices);
-    let notices: String = notices.map(|notice| paint(Colour::Yellow, notice) + "\n").collect();
+    let notifications = state.services.iter().flat_map(|service| &service.notifications);
+    let notifications: String =
+        notifications.map(|notification| paint(Colour::Yellow, notification) + "\n").collect();
     let logs = folder.logs();
     let logs = logs.display();
     let next = suggestions(state).join("\n  ");
-    format!("\n{headline}\n\n{table}\n\n{page}{notices}Logs: {logs}\nTry next:\n  {next}\n")
+    format!("\n{headline}\n\n{table}\n\n{page}{notifications}Logs: {logs}\nTry next:\n  {next}\n")
 }
 
 /// Returns the URL of the console.

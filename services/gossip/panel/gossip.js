@@ -4,7 +4,7 @@ import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights, edge } from "/page/flights.js";
 import { cut, some, span } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
-import { Token, enter, leave, walk } from "/page/token.js";
+import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { byName, list, number, record, text } from "/page/values.js";
 
 const ROUND_MS = 450;
@@ -25,7 +25,7 @@ export class Drawing {
     this.keyed = new Keyed(
       this.tokens,
       (_key, node) =>
-        new Token(node, (key, byKeyboard) => app.choose(key, byKeyboard), { radius: unit() * 1.5 }),
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), { radius: unit() * 1.5 }),
       (token, node) => {
         token.place(this.spots.get(node.name));
         const round = this.reached.get(node.name)?.round;
@@ -34,7 +34,7 @@ export class Drawing {
       },
       leave,
     );
-    walk(this.picture, () => [...this.keyed.made.values()]);
+    walk(this.picture, () => [...this.keyed.elements.values()]);
     this.title = element("h3#gossip-rumour");
     this.rows = element("tbody#gossip-spread");
     const heads = ["Node", "Told by", "Round", "After", "Told others"];
@@ -73,7 +73,7 @@ export class Drawing {
       );
     }
     this.keyed.show(nodes.map((node) => [node.key, node]));
-    enter(this.keyed.made.values());
+    enter(this.keyed.elements.values());
   }
 
   lay(nodes, width) {

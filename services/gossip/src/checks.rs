@@ -129,9 +129,9 @@ mod tests {
             stage.see(&Actor::new(key, json!({ "members": members, "hash": hash })));
         }
         stage.pass(9_000);
-        stage.assert_unjudged("gossip/same-rumours");
+        stage.assert_inconclusive("gossip/same-rumours");
         stage.pass(2_000);
-        stage.assert_broken("gossip/same-rumours", &["1 and 2 differ"]);
-        stage.assert_holds("gossip/same-members");
+        stage.assert_failed("gossip/same-rumours", &["1 and 2 differ"]);
+        stage.assert_passed("gossip/same-members");
     }
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use chassis::peers::{Peer, Peers};
 use chassis::process::compat::{Words, print};
 use chassis::server::status::invalid;
-use chassis::{Callers, Chassis, EffectHandler, Events, Inbox, Shutdown};
+use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Shutdown};
 use gossip_protocol::{
-    Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notice, Rejection, Request, Rumour, Spread, State,
+    Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumour, Spread, State,
     TEXT_LIMIT,
 };
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_server::{GossipService, GossipServiceServer};
-use protocol::{NodeId, Ticket};
+use protocol::{NodeId, RequestId};
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
@@ -28,7 +28,7 @@ pub(crate) struct Service(Arc<Shared>);
 struct Shared {
     inbox: Inbox<Gossip>,
     peers: Peers<Gossip>,
-    callers: Callers<Gossip, Outcome>,
+    callers: PendingRequests<Gossip, Outcome>,
     learned: broadcast::Sender<Rumour>,
     events: Events,
     shutdown: Shutdown,
@@ -87,7 +87,7 @@ fn to_message(rumour: Rumour) -> pb::Rumour {
 impl Service {
     pub(crate) fn new(chassis: &Chassis, inbox: Inbox<Gossip>, peers: Peers<Gossip>) -> Self {
         Self(Arc::new(Shared {
-            callers: Callers::new(inbox.clone(), Request::Forget),
+            callers: PendingRequests::new(inbox.clone(), Request::Forget),
             learned: broadcast::Sender::new(WATCH_LIMIT),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
@@ -138,7 +138,7 @@ impl Service {
     async fn write(
         &self,
         key: &str,
-        request: impl FnOnce(Ticket) -> Request,
+        request: impl FnOnce(RequestId) -> Request,
     ) -> Result<pb::PublishResponse, Status> {
         match self.0.callers.ask(request).await {
             Some(Outcome::Published(spread)) => Ok(pb::PublishResponse {
@@ -156,7 +156,7 @@ impl Service {
     }
 
     async fn read(&self, prefix: &str) -> Result<Vec<Rumour>, Status> {
-        match self.0.callers.ask(|ticket| Request::Read(ticket, prefix.into())).await {
+        match self.0.callers.ask(|request_id| Request::Read(request_id, prefix.into())).await {
             Some(Outcome::Read(found)) => Ok(found),
             Some(Outcome::Published(_) | Outcome::Rejected(_)) | None => Err(stopping()),
         }
@@ -164,20 +164,24 @@ impl Service {
 }
 
 impl EffectHandler<Gossip> for Service {
-    fn notify(&mut self, notice: Notice) {
-        match notice {
-            Notice::Address(node, address) => {
+    fn notify(&mut self, notification: Notification) {
+        match notification {
+            Notification::Address(node, address) => {
                 self.0.peers.add(peer(node, &address));
             }
-            Notice::Up(node) => self.0.events.tell(&format!("node {} is up", node.0)),
-            Notice::Down(node) => self.0.events.tell(&format!("node {} is down", node.0)),
+            Notification::Up(node) => self.0.events.tell(&format!("node {} is up", node.0)),
+            Notification::Down(node) => self.0.events.tell(&format!("node {} is down", node.0)),
             // This fails if nobody watches.
-            Notice::Learned(rumour) => drop(self.0.learned.send(rumour)),
-            Notice::Published(ticket, spread) => {
-                self.0.callers.settle(ticket, Outcome::Published(spread));
+            Notification::Learned(rumour) => drop(self.0.learned.send(rumour)),
+            Notification::Published(request_id, spread) => {
+                self.0.callers.settle(request_id, Outcome::Published(spread));
             }
-            Notice::Rejected(ticket, why) => self.0.callers.settle(ticket, Outcome::Rejected(why)),
-            Notice::Read(ticket, found) => self.0.callers.settle(ticket, Outcome::Read(found)),
+            Notification::Rejected(request_id, why) => {
+                self.0.callers.settle(request_id, Outcome::Rejected(why))
+            }
+            Notification::Read(request_id, found) => {
+                self.0.callers.settle(request_id, Outcome::Read(found))
+            }
         }
     }
 
@@ -204,7 +208,8 @@ impl GossipService for Service {
             return Err(invalid("text", format!("{} bytes; at most {TEXT_LIMIT}", text.len())));
         }
         key.as_deref().map(check_key).transpose()?;
-        let publish = |ticket| Request::Publish(ticket, key.as_deref().map(Arc::from), text.into());
+        let publish =
+            |request_id| Request::Publish(request_id, key.as_deref().map(Arc::from), text.into());
         self.write(key.as_deref().unwrap_or_default(), publish).await.map(Response::new)
     }
 
@@ -215,7 +220,7 @@ impl GossipService for Service {
         let key = request.into_inner().key;
         check_key(&key)?;
         let spread =
-            self.write(&key, |ticket| Request::Delete(ticket, key.as_str().into())).await?;
+            self.write(&key, |request_id| Request::Delete(request_id, key.as_str().into())).await?;
         Ok(Response::new(pb::DeleteResponse { spread: Some(spread) }))
     }
 

@@ -1,13 +1,15 @@
-//! What `ensemble prove gossip` does: clients set keys at all members. In the end every member is
+//! What `ensemble test gossip` does: clients set keys at all members. In the end every member is
 //! asked for all keys, and has to know the latest values.
 
-mod flaws;
+mod bugs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chassis::client::AnyNode;
-use prove::{Call, Client, Failure, FaultKind, Faults, History, Judgement, Violation, Workload};
+use fault_test::{
+    Call, CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Violation, Workload,
+};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -27,7 +29,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(set(client)),
     finish: Some(|client| Box::pin(get_all(client))),
     judge: |history| vec![loses_nothing(history), agrees(history), prefers_later(history)],
-    faults: Faults {
+    faults: NemesisConfig {
         role: "gossip-node",
         kinds: FaultKind::ALL,
         at_once: |nodes| nodes / 3,
@@ -35,7 +37,7 @@ pub static WORKLOAD: Workload = Workload {
         // Everything is in memory: a restarted member has to receive it again.
         repair: Duration::from_secs(1),
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 async fn set(mut client: Client) -> Result<(), Failure> {
@@ -107,7 +109,7 @@ fn count_members(history: &History) -> u64 {
 }
 
 /// At most a third of the members fail at once, so what more than two thirds have is not lost.
-fn loses_nothing(history: &History) -> Judgement {
+fn loses_nothing(history: &History) -> CheckResult {
     let members = count_members(history);
     let mut confirmed = BTreeMap::<_, (Version, usize)>::new();
     for (place, call, answer) in history.answered("set") {
@@ -128,10 +130,10 @@ fn loses_nothing(history: &History) -> Judgement {
         }
     }
     let title = "In the end, every member has what most members had, or something newer";
-    Judgement::new("gossip/loses-nothing", title, checked, violation)
+    CheckResult::new("gossip/loses-nothing", title, checked, violation)
 }
 
-fn agrees(history: &History) -> Judgement {
+fn agrees(history: &History) -> CheckResult {
     let (mut first, mut checked, mut violation) = (BTreeMap::new(), 0, None);
     for (place, call, answer) in history.answered("get") {
         checked += 1;
@@ -144,11 +146,11 @@ fn agrees(history: &History) -> Judgement {
         }
     }
     let title = "In the end, all members have the same";
-    Judgement::new("gossip/agrees", title, checked, violation)
+    CheckResult::new("gossip/agrees", title, checked, violation)
 }
 
 /// A write replaces all values that every member had before it began.
-fn prefers_later(history: &History) -> Judgement {
+fn prefers_later(history: &History) -> CheckResult {
     let members = count_members(history);
     // For each key the writes that every member has, and the latest of those that ended before the
     // current call.
@@ -172,5 +174,5 @@ fn prefers_later(history: &History) -> Judgement {
         }
     }
     let title = "The last writer wins, if all members knew the earlier value";
-    Judgement::new("gossip/last-writer", title, checked, violation)
+    CheckResult::new("gossip/last-writer", title, checked, violation)
 }

@@ -1,4 +1,4 @@
-//! Real nodes on loopback. `ensemble prove gossip` kills, freezes and cuts them off.
+//! Real nodes on loopback. `ensemble test gossip` kills, freezes and cuts them off.
 
 use std::fs;
 use std::path::Path;

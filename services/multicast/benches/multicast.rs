@@ -85,7 +85,10 @@ impl Group {
     fn process(&self, node: usize) -> anyhow::Result<Process> {
         let nodes = (1..).zip(&self.addresses).map(|(id, address)| format!("{id}={address}"));
         let mut command = Command::new(env!("CARGO_BIN_EXE_multicast-node"));
-        command.env_clear().env("CHASSIS_TIED", "on").env("MULTICAST_ID", (node + 1).to_string());
+        command
+            .env_clear()
+            .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
+            .env("MULTICAST_ID", (node + 1).to_string());
         command.env("MULTICAST_NODES", nodes.collect::<Vec<_>>().join(","));
         Process::start(format!("node {}", node + 1), command)
     }
@@ -185,7 +188,7 @@ async fn failover(cli: &Cli, rounds: usize) -> anyhow::Result<Vec<Section>> {
 async fn idle(length: Duration) -> anyhow::Result<Vec<Section>> {
     let group = Group::start().await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let used = usage::processor_percent(&group.nodes, length).await?;
+    let used = usage::cpu_percent(&group.nodes, length).await?;
     let mut section = Section::new("idle", "");
     section.add(Figure::new("the three nodes", "% of a core", used));
     let memory = usage::largest_memory(&group.nodes)?.resident;

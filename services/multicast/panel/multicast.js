@@ -5,7 +5,7 @@ import { Keyed, element, field, setText, set, svg, unit, widthOf } from "/page/d
 import { cut } from "/page/format.js";
 import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
-import { Token, enter, leave, walk } from "/page/token.js";
+import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { list, number, record, text } from "/page/values.js";
 
 const MESSAGES_LIMIT = 200;
@@ -27,7 +27,7 @@ export class Drawing {
     this.keyed = new Keyed(
       this.tokens,
       (_key, { node }) =>
-        new Token(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: unit() * 1.2,
           label: false,
         }),
@@ -37,7 +37,7 @@ export class Drawing {
       },
       leave,
     );
-    walk(this.picture, () => [...this.keyed.made.values()]);
+    walk(this.picture, () => [...this.keyed.elements.values()]);
     this.frame = element("div.frame", this.picture);
     this.chat = element("ol", {
       id: "multicast-chat",
@@ -141,7 +141,7 @@ export class Drawing {
     this.keyed.show(
       nodes.map((node) => [node.key, { node, spot: { x: size * 1.8, y: rows.get(node.key) } }]),
     );
-    enter(this.keyed.made.values());
+    enter(this.keyed.elements.values());
     const drawn = [...rows.values()].map((y) =>
       svg("line.tick", { x1: left, x2: width, y1: y, y2: y }),
     );

@@ -8,7 +8,8 @@ use chassis::peers::{Hooks, Peer, Peers};
 use chassis::server::status::{invalid, status_with_reason};
 use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown};
 use multicast_protocol::{
-    Batch, Clock, History, Message, Multicast, Notice, POST_LIMIT, Phase, Post, Request, Stamp,
+    Batch, Clock, History, Message, Multicast, Notification, POST_LIMIT, Phase, Post, Request,
+    Stamp,
 };
 use proto::ensemble::multicast::v1 as pb;
 use proto::ensemble::multicast::v1::get_status_response::Phase as PbPhase;
@@ -232,10 +233,10 @@ impl MulticastService for Service {
 }
 
 impl EffectHandler<Multicast> for Service {
-    fn notify(&mut self, notice: Notice) {
+    fn notify(&mut self, notification: Notification) {
         let Shared { history, last, phase, events, .. } = &*self.0;
-        match notice {
-            Notice::Delivered(batch) => {
+        match notification {
+            Notification::Delivered(batch) => {
                 if !batch.members.is_empty() {
                     let members = batch.members.iter().map(ToString::to_string);
                     let members = members.collect::<Vec<_>>().join(", ");
@@ -245,13 +246,13 @@ impl EffectHandler<Multicast> for Service {
                 history.lock().expect("no holder panics").push(batch);
                 last.send_replace(stamp);
             }
-            Notice::Skipped(stamp) => {
+            Notification::Skipped(stamp) => {
                 events.tell("some messages are missing: this node was away for too long");
                 history.lock().expect("no holder panics").restart(stamp);
             }
-            Notice::Confirmed(author, number) => self.answer(author, number, true),
-            Notice::Rejected(author, number) => self.answer(author, number, false),
-            Notice::Changed(new) => {
+            Notification::Confirmed(author, number) => self.answer(author, number, true),
+            Notification::Rejected(author, number) => self.answer(author, number, false),
+            Notification::Changed(new) => {
                 events.tell(match new {
                     Phase::Joining => "waits until the others accept it",
                     Phase::Member => "is a member",
@@ -260,7 +261,7 @@ impl EffectHandler<Multicast> for Service {
                 phase.send_replace(new);
                 self.0.is_ready.send_replace(new == Phase::Member);
             }
-            Notice::Replaced => events.tell(
+            Notification::Replaced => events.tell(
                 "another process has run as this node, so this one joins again: give each its own \
                  MULTICAST_ID",
             ),

@@ -1,13 +1,15 @@
-//! What `ensemble prove multicast` does: clients send texts. In the end, the texts of each node are
+//! What `ensemble test multicast` does: clients send texts. In the end, the texts of each node are
 //! read, and have to be the same in the same order.
 
-mod flaws;
+mod bugs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chassis::client::AnyNode;
-use prove::{Client, Failure, FaultKind, Faults, History, Judgement, Violation, Workload};
+use fault_test::{
+    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Violation, Workload,
+};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
@@ -27,7 +29,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(send(client)),
     finish: Some(|client| Box::pin(read(client))),
     judge: |history| vec![is_one_order(history), loses_nothing(history), keeps_order(history)],
-    faults: Faults {
+    faults: NemesisConfig {
         role: "multicast-node",
         kinds: FaultKind::ALL,
         // A majority keeps running.
@@ -36,7 +38,7 @@ pub static WORKLOAD: Workload = Workload {
         // Everything is in memory: a restarted node counts again when it has joined.
         repair: Duration::from_secs(2),
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 async fn send(mut client: Client) -> Result<(), Failure> {
@@ -98,7 +100,7 @@ fn longest(history: &History) -> Vec<(&str, usize)> {
 }
 
 /// All sequences are the same. They may begin at different texts, so they are compared backwards.
-fn is_one_order(history: &History) -> Judgement {
+fn is_one_order(history: &History) -> CheckResult {
     let sequences = sequences(history);
     let longest = sequences.iter().max_by_key(|(_, texts)| texts.len());
     let mut violation = None;
@@ -112,10 +114,10 @@ fn is_one_order(history: &History) -> Judgement {
     }
     let title = "All nodes deliver the same texts in the same order";
     let checked = sequences.values().map(Vec::len).sum();
-    Judgement::new("multicast/one-sequence", title, checked, violation)
+    CheckResult::new("multicast/one-sequence", title, checked, violation)
 }
 
-fn loses_nothing(history: &History) -> Judgement {
+fn loses_nothing(history: &History) -> CheckResult {
     let sequence = longest(history);
     let texts: BTreeSet<_> = sequence.iter().map(|(text, _)| *text).collect();
     // Earlier texts may have been left out of a long sequence.
@@ -134,11 +136,11 @@ fn loses_nothing(history: &History) -> Judgement {
         }
     }
     let title = "What one node has delivered, all deliver";
-    Judgement::new("multicast/loses-nothing", title, checked, violation)
+    CheckResult::new("multicast/loses-nothing", title, checked, violation)
 }
 
 /// The texts `3.1`, `3.2`, … of client 3 keep their order, and none comes twice.
-fn keeps_order(history: &History) -> Judgement {
+fn keeps_order(history: &History) -> CheckResult {
     let sequence = longest(history);
     let (mut latest, mut violation) = (BTreeMap::new(), None);
     for (text, place) in &sequence {
@@ -151,5 +153,5 @@ fn keeps_order(history: &History) -> Judgement {
         }
     }
     let title = "The texts of each client keep their order, and none comes twice";
-    Judgement::new("multicast/client-order", title, sequence.len(), violation)
+    CheckResult::new("multicast/client-order", title, sequence.len(), violation)
 }

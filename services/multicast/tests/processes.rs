@@ -1,4 +1,4 @@
-//! Real nodes on loopback. `ensemble prove multicast` kills, freezes and cuts them off.
+//! Real nodes on loopback. `ensemble test multicast` kills, freezes and cuts them off.
 
 use std::time::Duration;
 

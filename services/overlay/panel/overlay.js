@@ -9,7 +9,7 @@ import { graph } from "./graph.js";
 import { extent, path, tree } from "/page/spans.js";
 import { marks, nodesOf, roleOf, severed } from "/page/state.js";
 import { clamp, list, number, record, text } from "/page/values.js";
-import { enter, leave, walk } from "/page/token.js";
+import { enter, leave, walk } from "/page/glyph.js";
 
 const HOP_MS = 480;
 
@@ -38,7 +38,7 @@ export class Drawing {
       (made, node) => this.draw(made, node),
       leave,
     );
-    walk(this.picture, () => [...this.keyed.made.values()]);
+    walk(this.picture, () => [...this.keyed.elements.values()]);
     this.element = element("div.stack", this.frame, legend());
     this.acted = null;
     this.seen = new Set();
@@ -204,7 +204,7 @@ export class Drawing {
       ]),
     );
     this.keyed.show(nodes.map((each) => [each.key, each]));
-    enter(this.keyed.made.values());
+    enter(this.keyed.elements.values());
     if (jumped) this.flights.clear();
     this.react(app, jumped);
   }

@@ -229,18 +229,18 @@ mod tests {
         for (visits, missing) in
             [("ABCEFD", ""), ("ABCEF", "D"), ("ABC", "E"), ("ABCD", "EF"), ("BC", ""), ("EFD", "")]
         {
-            judged(&answer(visits, missing)).assert_holds(SILENT);
+            judged(&answer(visits, missing)).assert_passed(SILENT);
         }
         for (visits, missing, silent) in
             [("ABCEF", "", "D"), ("ABC", "DF", "E"), ("B", "", "C"), ("ABC", "", "E")]
         {
             let words = format!("{silent} did not take part");
-            judged(&answer(visits, missing)).assert_broken(SILENT, &[&words]);
+            judged(&answer(visits, missing)).assert_failed(SILENT, &[&words]);
         }
         let mut green = answer("ABC", "");
         green["team"] = "green".into();
-        judged(&green).assert_unjudged(SILENT);
-        judged(&json!({ "steps": 6, "failed": 0 })).assert_unjudged(SILENT);
+        judged(&green).assert_inconclusive(SILENT);
+        judged(&json!({ "steps": 6, "failed": 0 })).assert_inconclusive(SILENT);
     }
 
     #[test]
@@ -249,9 +249,9 @@ mod tests {
         split["result"] = "1 2 90".into();
         (split["visits"][2]["part"], split["visits"][4]["part"]) =
             (json!([0, 30]), json!([30, 60]));
-        judged(&split).assert_holds(SILENT);
+        judged(&split).assert_passed(SILENT);
         split["visits"][4]["part"] = json!([60, 30]);
-        judged(&split).assert_broken(SILENT, &["no process handled the bytes 30 to 59"]);
+        judged(&split).assert_failed(SILENT, &["no process handled the bytes 30 to 59"]);
     }
 
     #[test]
@@ -259,22 +259,22 @@ mod tests {
         let mut stage = stage();
         stage.checker.forget(stage.at, "overlay/D");
         stage.checker.answered(stage.at, &answer("ABCEF", ""));
-        stage.assert_holds(SILENT);
+        stage.assert_passed(SILENT);
         let mut late = actor(3, 0);
         late.started = Some(stage.at);
         stage.see(&late);
         stage.checker.answered(stage.at + 9_000, &answer("ABCEF", ""));
-        stage.assert_holds(SILENT);
+        stage.assert_passed(SILENT);
         stage.checker.answered(stage.at + 10_000, &answer("ABCEF", ""));
-        stage.assert_broken(SILENT, &["D did not take part"]);
+        stage.assert_failed(SILENT, &["D did not take part"]);
     }
 
     #[test]
     fn exceeded_limit_is_detected() {
         let mut stage = stage();
         stage.see(&actor(0, 100));
-        stage.assert_holds("overlay/limits");
+        stage.assert_passed("overlay/limits");
         stage.see(&actor(0, 101));
-        stage.assert_broken("overlay/limits", &["overlay/A: 101 active of 100"]);
+        stage.assert_failed("overlay/limits", &["overlay/A: 101 active of 100"]);
     }
 }

@@ -11,17 +11,17 @@ use std::time::Duration;
 use chassis::peers::{Hooks, Peer, Peers};
 use chassis::server::status::{exhausted, invalid, status_with_reason};
 use chassis::telemetry::{Span, Spans, Telemetry, names};
-use chassis::{Callers, EffectHandler, Events, Inbox, Services, Shutdown, time_left};
+use chassis::{EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, time_left};
 use opentelemetry::trace::SpanKind;
 use overlay_protocol::{
-    Event, Message, Missing, Notice, Operation, Overlay, Part, Report, Request, Task, Team, Teams,
-    Topology, View,
+    Event, Message, Missing, Notification, Operation, Overlay, Part, Report, Request, Task, Team,
+    Teams, Topology, View,
 };
 use proto::compat;
 use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_server::{OverlayService, OverlayServiceServer};
-use protocol::{Input, NodeId, Ticket, Trace};
+use protocol::{Input, NodeId, RequestId, Trace};
 use tokio::sync::Semaphore;
 use tonic::{Code, Response, Status};
 use tracing::warn;
@@ -58,9 +58,9 @@ pub(crate) struct Service {
 
 #[derive(Debug)]
 pub(crate) struct Calls {
-    callers: Callers<Overlay, Outcome>,
+    callers: PendingRequests<Overlay, Outcome>,
     /// Spans of active requests from neighbours.
-    spans: Spans<(NodeId, Ticket)>,
+    spans: Spans<(NodeId, RequestId)>,
     /// Limits delayed rejections.
     delayed_rejections: Semaphore,
     /// Limits concurrent work.
@@ -70,7 +70,7 @@ pub(crate) struct Calls {
 impl Calls {
     pub(crate) fn new(inbox: Inbox<Overlay>) -> Self {
         Self {
-            callers: Callers::new(inbox, Request::Cancel),
+            callers: PendingRequests::new(inbox, Request::Cancel),
             spans: Spans::default(),
             delayed_rejections: Semaphore::new(DELAYED_REJECTIONS_LIMIT),
             workers: Semaphore::new(thread::available_parallelism().map_or(1, NonZero::get)),
@@ -110,7 +110,7 @@ impl Service {
         task.budget = task.budget.min(wire::BUDGET_LIMIT);
         let span = Span::current();
         task.trace = span.trace();
-        let asking = self.calls.callers.ask(|ticket| Request::Forward(ticket, task, hops));
+        let asking = self.calls.callers.ask(|request_id| Request::Forward(request_id, task, hops));
         let outcome = asking.await.unwrap_or_else(|| Err(stopping()));
         match &outcome {
             Ok(report) => self.record_missing(&span, &report.missing),
@@ -178,16 +178,16 @@ impl Service {
 
     /// Starts a span for a request from a neighbour, as a child of the neighbour's span.
     fn begin_span(&self, from: NodeId, message: &mut Message) {
-        let Message::Question { ticket, task, .. } = message else { return };
+        let Message::Question { request_id, task, .. } = message else { return };
         let span = self.telemetry.span_under("overlay question", SpanKind::Server, task.trace);
         if !span.is_none() {
             task.trace = span.trace();
-            self.calls.spans.hold((from, *ticket), span);
+            self.calls.spans.hold((from, *request_id), span);
         }
     }
 
     /// Processes a part on another thread, so that the protocol can continue.
-    fn work(&self, ticket: Ticket, operation: Operation, part: Part) {
+    fn work(&self, request_id: RequestId, operation: Operation, part: Part) {
         let (inbox, calls) = (self.inbox.clone(), self.calls.clone());
         tokio::spawn(async move {
             // The limit is the number of processors. Waiting requests may expire.
@@ -195,7 +195,7 @@ impl Service {
             let working = tokio::task::spawn_blocking(move || work::work(operation, &part));
             match working.await {
                 Ok(product) => {
-                    inbox.put(Input::Request(Request::Worked(ticket, product))).await;
+                    inbox.put(Input::Request(Request::Worked(request_id, product))).await;
                 }
                 // The request expires and reports this part as late.
                 Err(error) => warn!(%error, "work failed"),
@@ -226,35 +226,39 @@ impl EffectHandler<Overlay> for Service {
             return false;
         }
         self.begin_span(from, message);
-        if let Message::Cancel(ticket) = message {
-            self.calls.spans.end((from, *ticket), |span| span.fail("cancelled".into()));
+        if let Message::Cancel(request_id) = message {
+            self.calls.spans.end((from, *request_id), |span| span.fail("cancelled".into()));
         }
         true
     }
 
-    fn notify(&mut self, notice: Notice) {
-        match notice {
-            Notice::Answered(ticket, report) => self.calls.callers.settle(ticket, Ok(report)),
-            Notice::Refused(ticket, after) => {
-                let message = format!("too many requests are waiting; retry in {after:?}");
-                self.calls.callers.settle(ticket, Err(exhausted(message, after)));
+    fn notify(&mut self, notification: Notification) {
+        match notification {
+            Notification::Answered(request_id, report) => {
+                self.calls.callers.settle(request_id, Ok(report))
             }
-            Notice::Expired(ticket) => {
+            Notification::Refused(request_id, after) => {
+                let message = format!("too many requests are waiting; retry in {after:?}");
+                self.calls.callers.settle(request_id, Err(exhausted(message, after)));
+            }
+            Notification::Expired(request_id) => {
                 let status =
                     Status::deadline_exceeded("the deadline passed before any work was done");
-                self.calls.callers.settle(ticket, Err(status));
+                self.calls.callers.settle(request_id, Err(status));
             }
-            Notice::Work(ticket, operation, part) => self.work(ticket, operation, part),
-            Notice::Event(Event::Lost(id)) => {
+            Notification::Work(request_id, operation, part) => {
+                self.work(request_id, operation, part)
+            }
+            Notification::Event(Event::Lost(id)) => {
                 self.events.tell(&format!("lost the connection to {}", self.name(id)))
             }
-            Notice::Event(Event::Found(id)) => {
+            Notification::Event(Event::Found(id)) => {
                 self.events.tell(&format!("connected to {}", self.name(id)));
             }
-            Notice::Event(Event::Left(id)) => {
+            Notification::Event(Event::Left(id)) => {
                 self.events.tell(&format!("{} is leaving", self.name(id)));
             }
-            Notice::Event(Event::Full) => self.events.tell("the queue is full"),
+            Notification::Event(Event::Full) => self.events.tell("the queue is full"),
         }
     }
 
@@ -263,8 +267,8 @@ impl EffectHandler<Overlay> for Service {
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
-        if let Message::Answer { ticket, outcome } = &message {
-            self.calls.spans.end((to, *ticket), |span| match outcome {
+        if let Message::Answer { request_id, outcome } = &message {
+            self.calls.spans.end((to, *request_id), |span| match outcome {
                 Ok(report) => self.record_missing(span, &report.missing),
                 Err(reason) => span.fail(format!("{reason:?}")),
             });

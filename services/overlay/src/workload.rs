@@ -1,12 +1,12 @@
-//! What `ensemble prove overlay` does: clients send work to the leader. Each answer has to be right
+//! What `ensemble test overlay` does: clients send work to the leader. Each answer has to be right
 //! and complete, or to name the processes that are missing.
 
-mod flaws;
+mod bugs;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use prove::{Client, Failure, FaultKind, Faults, History, Judgement, Workload};
+use fault_test::{CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Workload};
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
@@ -34,14 +34,14 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(forward(client)),
     finish: None,
     judge: |history| vec![names_missing(history), is_right(history)],
-    faults: Faults {
+    faults: NemesisConfig {
         role: "overlay",
         kinds: FaultKind::ALL,
         at_once: |nodes| nodes / 2,
         is_target: |_| false,
         repair: Duration::ZERO,
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 async fn forward(mut client: Client) -> Result<(), Failure> {
@@ -90,10 +90,10 @@ fn payload(words: u64) -> String {
 }
 
 /// Every process of the wanted teams took part, is named as missing, or is behind a missing one.
-fn names_missing(history: &History) -> Judgement {
+fn names_missing(history: &History) -> CheckResult {
     let processes = Config::parse(TWO_HOSTS).expect("it is valid").processes;
     let title = "An answer is complete, or names who is missing";
-    history.judge_answers("overlay/names-missing", title, |input, answer| {
+    history.check_responses("overlay/names-missing", title, |input, answer| {
         let names = |field: &str| -> BTreeSet<_> {
             answer[field].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
         };
@@ -124,12 +124,12 @@ fn names_missing(history: &History) -> Judgement {
     })
 }
 
-fn is_right(history: &History) -> Judgement {
+fn is_right(history: &History) -> CheckResult {
     let results = |words| (words, payload(words).into_bytes());
     let results =
         WORDS.map(results).map(|(words, text)| (words, count_text(&text), digest_text(&text)));
     let title = "A complete count or digest is right";
-    history.judge_answers("overlay/right-result", title, |input, answer| {
+    history.check_responses("overlay/right-result", title, |input, answer| {
         let result = results.iter().find(|(words, ..)| input["words"] == *words);
         let result = result.filter(|_| answer["complete"] == true);
         let expected = match (input["operation"].as_str(), result) {

@@ -6,7 +6,7 @@ import { Flights, edge } from "/page/flights.js";
 import { count, cut } from "/page/format.js";
 import { Links } from "/page/links.js";
 import { links, nodesOf } from "/page/state.js";
-import { Token, enter, leave, walk } from "/page/token.js";
+import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { number, record, text } from "/page/values.js";
 
 /** The duration of each of the four steps of a number. */
@@ -38,7 +38,7 @@ export class Drawing {
     this.keyed = new Keyed(
       this.tokens,
       (_key, node) =>
-        new Token(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: unit() * 1.8,
           detail: true,
         }),
@@ -48,7 +48,7 @@ export class Drawing {
       },
       leave,
     );
-    walk(this.picture, () => [...this.keyed.made.values()]);
+    walk(this.picture, () => [...this.keyed.elements.values()]);
     /** The index of the last result that each master has shown. */
     this.shown = new Map();
   }
@@ -64,7 +64,7 @@ export class Drawing {
       this.links.show(new Map(own), this.places, app.chosen);
     }
     this.keyed.show(nodes.map((each) => [each.key, each]));
-    enter(this.keyed.made.values());
+    enter(this.keyed.elements.values());
     const registry = record(nodes.find((each) => roleOf(each) === "registry")?.view);
     setText(this.epoch, `epoch ${cut(text(registry.epoch, "?"), 9)}`);
     setText(

@@ -20,7 +20,7 @@ use crate::source::DEADLINE;
 /// The name in the certificate, as in the tutorial.
 const NAME: &str = "localhost";
 
-/// Makes a certificate that is signed by its own key, for a source without `CHASSIS_TLS_DIR`.
+/// Makes a certificate that is signed by its own key, for a source without `ENSEMBLE_TLS_DIR`.
 /// Returns the configuration of the server, and the certificate that clients must trust.
 pub(crate) fn self_signed() -> anyhow::Result<(Arc<ServerConfig>, String)> {
     let made = rcgen::generate_simple_self_signed([NAME.to_owned()])?;

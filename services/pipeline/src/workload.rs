@@ -1,11 +1,11 @@
-//! What `ensemble prove pipeline` does: clients have numbers squared, and one of them follows the
+//! What `ensemble test pipeline` does: clients have numbers squared, and one of them follows the
 //! results of the masters.
 
-mod flaws;
+mod bugs;
 
 use chassis::client::AnyNode;
+use fault_test::{CheckResult, Client, Failure, History, NemesisConfig, Violation, Workload};
 use num_bigint::BigInt;
-use prove::{Client, Failure, Faults, History, Judgement, Violation, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -24,12 +24,12 @@ pub static WORKLOAD: Workload = Workload {
     },
     finish: None,
     judge: |history| vec![has_right_squares(history), has_all_results(history)],
-    faults: Faults {
+    faults: NemesisConfig {
         at_once: |nodes| nodes / 2,
         is_target: |view| view["role"] == "active",
-        ..Faults::of_processes("pipeline")
+        ..NemesisConfig::of_processes("pipeline")
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 /// Records the results of the masters as they are reported.
@@ -75,9 +75,9 @@ fn number(value: &Value) -> Option<BigInt> {
     value["number"].as_str()?.parse().ok()
 }
 
-fn has_right_squares(history: &History) -> Judgement {
+fn has_right_squares(history: &History) -> CheckResult {
     let title = "Every answer is the square of its number";
-    history.judge_answers("pipeline/right-squares", title, |input, answer| {
+    history.check_responses("pipeline/right-squares", title, |input, answer| {
         // A result contains its number.
         let number = number(input).or_else(|| number(answer)).unwrap_or_default();
         let square = answer.as_str().or_else(|| answer["square"].as_str()).unwrap_or_default();
@@ -86,7 +86,7 @@ fn has_right_squares(history: &History) -> Judgement {
     })
 }
 
-fn has_all_results(history: &History) -> Judgement {
+fn has_all_results(history: &History) -> CheckResult {
     let results: Vec<_> = history.answered("result").collect();
     let field = |result: &Value, name: &str| result[name].as_u64().unwrap_or_default();
     let contradiction = results.windows(2).find_map(|pair| {
@@ -105,5 +105,5 @@ fn has_all_results(history: &History) -> Judgement {
         Some(Violation { reason, calls: vec![*first, *second] })
     });
     let title = "Results are complete and in order, and each epoch has one master";
-    Judgement::new("pipeline/results", title, results.len(), contradiction)
+    CheckResult::new("pipeline/results", title, results.len(), contradiction)
 }

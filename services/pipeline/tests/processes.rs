@@ -1,4 +1,4 @@
-//! Real processes on loopback: the tutorial's programs get what they expect. `ensemble prove
+//! Real processes on loopback: the tutorial's programs get what they expect. `ensemble test
 //! pipeline` kills and freezes them.
 
 use std::io::{self, Read, Write as _};
@@ -219,7 +219,7 @@ async fn certificates_of_a_folder_are_reloaded() {
         ("PIPELINE_TLS_ADDRESS", &tls_address),
         ("PIPELINE_SIDE_ADDRESS", &side),
         ("PIPELINE_REGISTRY", &registry),
-        ("CHASSIS_TLS_DIR", folder.path().to_str().expect("UTF-8")),
+        ("ENSEMBLE_TLS_DIR", folder.path().to_str().expect("UTF-8")),
     ];
     let source = Process::start(SOURCE, variables);
     for _ in 0..2 {

@@ -72,7 +72,7 @@ async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
     let length = Duration::from_secs_f64(length);
     let [address, side_address, peer_address] = free_addresses();
     let mut command = Command::new(env!("CARGO_BIN_EXE_primes-server"));
-    command.env_clear().env("CHASSIS_TIED", "on");
+    command.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on");
     command.env("PRIMES_PORT", address.port().to_string());
     command.env("PRIMES_SIDE_PORT", side_address.port().to_string());
     let mut ours = [Process::start("primes-server", command)?];

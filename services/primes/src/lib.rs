@@ -8,7 +8,7 @@
 //! | `role.rs` | the process `primes-server` and its settings |
 //! | `commands.rs` | `ensemble primes …`, which is also the form in the console |
 //! | `checks.rs` | its guarantee, checked on the state that the server reports |
-//! | `workload.rs` | what `ensemble prove primes` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test primes` does, and the rules that it can break |
 
 mod checks;
 mod client;

@@ -1,8 +1,8 @@
-//! What `ensemble prove primes` does: clients send numbers, and compare the answers.
+//! What `ensemble test primes` does: clients send numbers, and compare the answers.
 
-mod flaws;
+mod bugs;
 
-use prove::{Client, Failure, Faults, History, Judgement, Workload};
+use fault_test::{CheckResult, Client, Failure, History, NemesisConfig, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -17,8 +17,8 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(ask(client)),
     finish: None,
     judge,
-    faults: Faults::of_processes("primes"),
-    flaws: flaws::FLAWS,
+    faults: NemesisConfig::of_processes("primes"),
+    bugs: bugs::BUGS,
 };
 
 /// Draws an operation and its input: a number of up to 80 bits, or one to explain.
@@ -74,9 +74,9 @@ async fn ask(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn judge(history: &History) -> Vec<Judgement> {
+fn judge(history: &History) -> Vec<CheckResult> {
     let title = "Every answer is right, and belongs to its number";
-    vec![history.judge_answers("primes/right-answers", title, |input, answer| {
+    vec![history.check_responses("primes/right-answers", title, |input, answer| {
         let (line, expected) = (line(input), self::answer(line(input)));
         let wrong = || format!("the answer to {line} is {expected}, not {answer}");
         if *answer == expected { Ok(()) } else { Err(wrong()) }

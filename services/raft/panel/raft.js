@@ -10,7 +10,7 @@ import { links, nodesOf } from "/page/state.js";
 import { Strip } from "./strip.js";
 import { leaderOf, moves, stands, viewOf, votersOf } from "./terms.js";
 import { Timers } from "./timers.js";
-import { Token, enter, leave, walk } from "/page/token.js";
+import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { clamp, text } from "/page/values.js";
 
 /** Milliseconds of silence that complete the arc around a node. */
@@ -43,7 +43,7 @@ export class Drawing {
     this.keyed = new Keyed(
       this.tokens,
       (_key, node) =>
-        new Token(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: this.radius,
           detail: !this.crowded,
           gap: 0.55,
@@ -64,7 +64,7 @@ export class Drawing {
       () => svg("circle", { fill: "none", pathLength: 100 }),
       (made, item) => arc(made, item),
     );
-    walk(this.picture, () => [...this.keyed.made.values()]);
+    walk(this.picture, () => [...this.keyed.elements.values()]);
     this.log = new Log(app);
     this.strip = new Strip(app);
     this.facts = element("p.soft.numbers#raft-facts");
@@ -143,7 +143,7 @@ export class Drawing {
       nodes.map((node) => [node.key, { node, spot: this.places.get(node.key), radius }]),
     );
     this.keyed.show(nodes.map((each) => [each.key, each]));
-    enter(this.keyed.made.values());
+    enter(this.keyed.elements.values());
     this.move(nodes);
     this.log.update(nodes, leader);
     this.strip.update(app);

@@ -158,7 +158,7 @@ export class Strip {
       height,
       "aria-label": `Terms with a leader from ${clock(from)} to ${clock(to)}: ${who}`,
     });
-    this.picture.replaceChildren(...made);
+    this.picture.replaceChildren(...elements);
     this.nowButton.hidden = this.end === null;
   }
 }

@@ -60,7 +60,7 @@ enum Raft {
     },
     /// Disconnect a node from all others and from clients for a while
     ///
-    /// A node that does not listen on loopback must run with CHASSIS_FAULTS=on.
+    /// A node that does not listen on loopback must run with ENSEMBLE_FAULTS=on.
     #[command(allow_missing_positional = true)]
     Suspend {
         /// The node: its id, its service or HOST:PORT [default: the node that the shell is

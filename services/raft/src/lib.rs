@@ -13,7 +13,7 @@
 //! | `client.rs` | the typed client, which finds the leader and retries idempotent requests |
 //! | `commands.rs` | `ensemble raft …`, which is also the form in the console |
 //! | `checks.rs` | the guarantees, checked by the console on the views of the nodes |
-//! | `workload.rs` | what `ensemble prove raft` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test raft` does, and the rules that it can break |
 //! | `panel/` | its page in the console |
 
 mod checks;
@@ -25,9 +25,6 @@ mod service;
 pub mod storage;
 mod wire;
 mod workload;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 use command::Panel;
 

@@ -42,9 +42,9 @@ chassis::settings! {
         /// Time between two heartbeats of the leader, in milliseconds.
         heartbeat_ms: u64 = "50",
         /// The shortest election timeout, in milliseconds.
-        election_least_ms: u64 = "150",
+        election_min_ms: u64 = "150",
         /// The longest election timeout, in milliseconds. Each timeout is random between the two.
-        election_most_ms: u64 = "300",
+        election_max_ms: u64 = "300",
         /// The most bytes of keys and values, in mebibytes.
         store_mib: u64 = "256",
         /// The size of the log in memory that triggers a snapshot, in kibibytes.
@@ -119,12 +119,12 @@ fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
 }
 
 fn protocol_config(settings: &Settings, me: NodeId) -> anyhow::Result<Config> {
-    let (least, most) = (settings.election_least_ms, settings.election_most_ms);
+    let (least, most) = (settings.election_min_ms, settings.election_max_ms);
     let heartbeat = settings.heartbeat_ms;
     for (name, value, limit) in [
         ("RAFT_HEARTBEAT_MS", heartbeat, 10_000),
-        ("RAFT_ELECTION_LEAST_MS", least, 60_000),
-        ("RAFT_ELECTION_MOST_MS", most, 120_000),
+        ("RAFT_ELECTION_MIN_MS", least, 60_000),
+        ("RAFT_ELECTION_MAX_MS", most, 120_000),
         ("RAFT_STORE_MIB", settings.store_mib, 65_536),
         ("RAFT_LOG_KIB", settings.log_kib as u64, 1 << 20),
     ] {
@@ -132,12 +132,12 @@ fn protocol_config(settings: &Settings, me: NodeId) -> anyhow::Result<Config> {
     }
     ensure!(
         least >= 2 * heartbeat,
-        "RAFT_ELECTION_LEAST_MS={least}: use at least twice RAFT_HEARTBEAT_MS={heartbeat}, or \
+        "RAFT_ELECTION_MIN_MS={least}: use at least twice RAFT_HEARTBEAT_MS={heartbeat}, or \
          followers replace a live leader"
     );
     ensure!(
         most > least,
-        "RAFT_ELECTION_MOST_MS={most}: use more than RAFT_ELECTION_LEAST_MS={least}, or all nodes \
+        "RAFT_ELECTION_MAX_MS={most}: use more than RAFT_ELECTION_MIN_MS={least}, or all nodes \
          become candidates at once"
     );
     Ok(Config {
@@ -172,7 +172,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let protocol = Raft::new(config, founders.clone(), records, random);
     let (inbox, receiver) = Inbox::new();
     // The course's `suspend` needs no setting on loopback, whose clients can remove members anyway.
-    let faults_on = match chassis.environment.get("CHASSIS_FAULTS") {
+    let faults_on = match chassis.environment.get("ENSEMBLE_FAULTS") {
         Some(_) => chassis.common.faults == Switch::On,
         None => chassis.address.ip().is_loopback(),
     };
@@ -232,7 +232,7 @@ mod tests {
             (&[("RAFT_ID", "1"), members, ("RAFT_CONFIG", "config.conf")], "set only one"),
             (&[("RAFT_ID", "1"), ("RAFT_CONFIG", "/nowhere")], "RAFT_CONFIG: /nowhere"),
             (&[("RAFT_ID", "1"), members, ("RAFT_HEARTBEAT_MS", "100")], "at least twice"),
-            (&[("RAFT_ID", "1"), members, ("RAFT_ELECTION_MOST_MS", "150")], "more than"),
+            (&[("RAFT_ID", "1"), members, ("RAFT_ELECTION_MAX_MS", "150")], "more than"),
             (&[("RAFT_ID", "1"), members, ("RAFT_STORE_MIB", "0")], "RAFT_STORE_MIB=0"),
             (&[("RAFT_ID", "1"), members, ("RAFT_COLOUR", "red")], "RAFT_COLOUR"),
         ] {

@@ -13,16 +13,16 @@ mod watch;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use chassis::{Callers, Chassis, EffectHandler, Events, Faults, Inbox, Services, Shutdown};
+use chassis::{Chassis, EffectHandler, Events, Faults, Inbox, PendingRequests, Services, Shutdown};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterServiceServer;
 use proto::ensemble::raft::v1::raft_service_server::RaftServiceServer;
 use proto::ensemble::raft::v1::store_service_server::StoreServiceServer;
-use protocol::{NodeId, Ticket};
+use protocol::{NodeId, RequestId};
 use raft_protocol::store::Answer;
 use raft_protocol::{
-    Change, Configuration, Index, Message, Notice, Occurrence, Raft, Record, Refusal, Request,
-    Route, View,
+    Change, Configuration, Index, Message, Notification, Occurrence, Raft, Record, Refusal,
+    Request, Route, View,
 };
 use tokio::sync::{oneshot, watch as signal};
 use tonic::Status;
@@ -71,7 +71,7 @@ struct Shared {
     shutdown: Shutdown,
     metrics: Metrics,
     command_spans: CommandSpans,
-    callers: Callers<Raft, Result<Outcome, Refusal>>,
+    callers: PendingRequests<Raft, Result<Outcome, Refusal>>,
     /// Whether a leader is known.
     has_leader: signal::Sender<bool>,
     /// Whether the store service is ready: see `track_readiness`.
@@ -99,7 +99,7 @@ impl Service {
             command_spans: CommandSpans::new(&chassis.telemetry),
             peers,
             node,
-            callers: Callers::new(inbox.clone(), Request::Forget),
+            callers: PendingRequests::new(inbox.clone(), Request::Forget),
             inbox,
             watchers: Watchers::default(),
             events: chassis.events.clone(),
@@ -146,7 +146,7 @@ impl Service {
     async fn submit(
         &self,
         route: Route,
-        request: impl FnOnce(Ticket) -> Request,
+        request: impl FnOnce(RequestId) -> Request,
     ) -> Result<Outcome, Status> {
         self.check_membership()?;
         match tokio::time::timeout(REQUEST_TIMEOUT, self.0.callers.ask(request)).await {
@@ -159,7 +159,9 @@ impl Service {
     }
 
     async fn change_cluster(&self, change: Change, route: Route) -> Result<(), Status> {
-        self.submit(route, |ticket| Request::Administer(ticket, change, route)).await.map(drop)
+        self.submit(route, |request_id| Request::Administer(request_id, change, route))
+            .await
+            .map(drop)
     }
 
     async fn view(&self) -> Result<View, Status> {
@@ -280,27 +282,27 @@ impl Service {
 }
 
 impl EffectHandler<Raft> for Service {
-    fn notify(&mut self, notice: Notice) {
-        match notice {
-            Notice::Answered(ticket, answer, index) => {
-                self.0.callers.settle(ticket, Ok(Some((answer, index))));
+    fn notify(&mut self, notification: Notification) {
+        match notification {
+            Notification::Answered(request_id, answer, index) => {
+                self.0.callers.settle(request_id, Ok(Some((answer, index))));
             }
-            Notice::Refused(ticket, refusal) => {
+            Notification::Refused(request_id, refusal) => {
                 self.0.metrics.count_refusal(&refusal);
-                self.0.callers.settle(ticket, Err(refusal));
+                self.0.callers.settle(request_id, Err(refusal));
             }
-            Notice::Done(ticket) => self.0.callers.settle(ticket, Ok(None)),
-            Notice::Logged(index, trace) => self.0.command_spans.logged(index, trace),
-            Notice::Committed(index) => self.0.command_spans.committed(index),
-            Notice::History(ticket, history, applied) => {
-                self.0.watchers.send_history(ticket, history, applied);
+            Notification::Done(request_id) => self.0.callers.settle(request_id, Ok(None)),
+            Notification::Logged(index, trace) => self.0.command_spans.logged(index, trace),
+            Notification::Committed(index) => self.0.command_spans.committed(index),
+            Notification::History(request_id, history, applied) => {
+                self.0.watchers.send_history(request_id, history, applied);
             }
-            Notice::Changed(events) => self.0.watchers.send_events(&events),
-            Notice::Configured(configuration) => self.0.peers.update_members(configuration),
-            Notice::Settled(configuration) => {
+            Notification::Changed(events) => self.0.watchers.send_events(&events),
+            Notification::Configured(configuration) => self.0.peers.update_members(configuration),
+            Notification::Settled(configuration) => {
                 self.0.committed.send_modify(|committed| committed.push(configuration));
             }
-            Notice::Occurred(occurrence) => self.report(occurrence),
+            Notification::Occurred(occurrence) => self.report(occurrence),
         }
     }
 

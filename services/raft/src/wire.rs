@@ -13,7 +13,7 @@ mod tests;
 use chassis::server::status::{Parsed, wrong};
 use pb::outcome::Outcome;
 use proto::ensemble::raft::v1 as pb;
-use protocol::{NodeId, Ticket};
+use protocol::{NodeId, RequestId};
 use raft_protocol::{Change, Index, Message, Mismatch, Refusal, Standing, Term};
 
 pub(crate) use self::entry::{ENTRIES_LIMIT, decode_entries, encode_entries, encode_for_disk};
@@ -65,27 +65,29 @@ pub(crate) fn encode(message: &Message, me: NodeId) -> pb::LinkRequest {
             Wire::Installing(pb::Installing { term: term.0, last_index: last.0, wanted: *wanted })
         }
         Message::TimeoutNow { term } => Wire::TimeoutNow(pb::TimeoutNow { term: term.0 }),
-        Message::Propose(term, ticket, command) => Wire::Propose(pb::Propose {
+        Message::Propose(term, request_id, command) => Wire::Propose(pb::Propose {
             term: term.0,
-            ticket: ticket.0,
+            request_id: request_id.0,
             command: Some(encode_command(command)),
         }),
-        Message::ReadIndex(ticket) => Wire::ReadIndex(pb::ReadIndex { ticket: ticket.0 }),
-        Message::Administer(ticket, change) => Wire::Administer(pb::Administer {
-            ticket: ticket.0,
+        Message::ReadIndex(request_id) => {
+            Wire::ReadIndex(pb::ReadIndex { request_id: request_id.0 })
+        }
+        Message::Administer(request_id, change) => Wire::Administer(pb::Administer {
+            request_id: request_id.0,
             change: Some(encode_change(change)),
         }),
-        Message::Proposed(ticket, outcome) => {
+        Message::Proposed(request_id, outcome) => {
             let outcome = outcome.as_ref().map(encode_answer);
-            Wire::Proposed(encode_outcome(*ticket, outcome.map(Outcome::Answer)))
+            Wire::Proposed(encode_outcome(*request_id, outcome.map(Outcome::Answer)))
         }
-        Message::Readable(ticket, outcome) => {
+        Message::Readable(request_id, outcome) => {
             let outcome = outcome.as_ref().map(|index| Outcome::Index(index.0));
-            Wire::Readable(encode_outcome(*ticket, outcome))
+            Wire::Readable(encode_outcome(*request_id, outcome))
         }
-        Message::Administered(ticket, outcome) => {
+        Message::Administered(request_id, outcome) => {
             let outcome = outcome.as_ref().map(|()| Outcome::Done(pb::Nothing {}));
-            Wire::Administered(encode_outcome(*ticket, outcome))
+            Wire::Administered(encode_outcome(*request_id, outcome))
         }
     };
     pb::LinkRequest { message: Some(message) }
@@ -117,20 +119,20 @@ pub(crate) fn decode(message: pb::LinkRequest, from: NodeId) -> Parsed<Message> 
         Wire::Propose(propose) => {
             let command = propose.command.ok_or_else(|| wrong("command", "missing"))?;
             let term = term("term", propose.term)?;
-            Ok(Message::Propose(term, Ticket(propose.ticket), decode_command(command)?))
+            Ok(Message::Propose(term, RequestId(propose.request_id), decode_command(command)?))
         }
         Wire::Proposed(outcome) => decode_outcome(Message::Proposed, outcome, |outcome| {
             let Outcome::Answer(answer) = outcome else { return None };
             Some(decode_answer(answer))
         }),
-        Wire::ReadIndex(read) => Ok(Message::ReadIndex(Ticket(read.ticket))),
+        Wire::ReadIndex(read) => Ok(Message::ReadIndex(RequestId(read.request_id))),
         Wire::Readable(outcome) => decode_outcome(Message::Readable, outcome, |outcome| {
             let Outcome::Index(number) = outcome else { return None };
             Some(index("index", number))
         }),
         Wire::Administer(administer) => {
             let change = administer.change.ok_or_else(|| wrong("change", "missing"))?;
-            Ok(Message::Administer(Ticket(administer.ticket), decode_change(change)?))
+            Ok(Message::Administer(RequestId(administer.request_id), decode_change(change)?))
         }
         Wire::Administered(outcome) => decode_outcome(Message::Administered, outcome, |outcome| {
             matches!(outcome, Outcome::Done(pb::Nothing {})).then_some(Ok(()))
@@ -278,22 +280,22 @@ fn decode_change(change: pb::Change) -> Parsed<Change> {
     })
 }
 
-fn encode_outcome(ticket: Ticket, outcome: Result<Outcome, &Refusal>) -> pb::Outcome {
+fn encode_outcome(request_id: RequestId, outcome: Result<Outcome, &Refusal>) -> pb::Outcome {
     let outcome = outcome.unwrap_or_else(|refusal| Outcome::Refusal(encode_refusal(refusal)));
-    pb::Outcome { ticket: ticket.0, outcome: Some(outcome) }
+    pb::Outcome { request_id: request_id.0, outcome: Some(outcome) }
 }
 
 /// Decodes a message with an outcome. `read` decodes the value of a successful one.
 fn decode_outcome<T>(
-    message: fn(Ticket, Result<T, Refusal>) -> Message,
+    message: fn(RequestId, Result<T, Refusal>) -> Message,
     outcome: pb::Outcome,
     read: impl FnOnce(Outcome) -> Option<Parsed<T>>,
 ) -> Parsed<Message> {
-    let ticket = Ticket(outcome.ticket);
+    let request_id = RequestId(outcome.request_id);
     let outcome = outcome.outcome.ok_or_else(|| wrong("outcome", "missing"))?;
     if let Outcome::Refusal(refusal) = &outcome {
-        return Ok(message(ticket, Err(decode_refusal(refusal)?)));
+        return Ok(message(request_id, Err(decode_refusal(refusal)?)));
     }
     let read = read(outcome).ok_or_else(|| wrong("outcome", "answers something else"))?;
-    Ok(message(ticket, Ok(read?)))
+    Ok(message(request_id, Ok(read?)))
 }

@@ -1,16 +1,17 @@
-//! What `ensemble prove raft` does: clients use a few shared keys, one of them watches all changes,
+//! What `ensemble test raft` does: clients use a few shared keys, one of them watches all changes,
 //! and the answers have to be linearizable.
 
-mod flaws;
+mod bugs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use fault_test::{
+    Call, CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Outcome, Violation,
+    Workload,
+};
 use pb::condition::Condition as Kind;
 use proto::ensemble::raft::v1 as pb;
-use prove::{
-    Call, Client, Failure, FaultKind, Faults, History, Judgement, Outcome, Violation, Workload,
-};
 use raft_protocol::linear::OperationId;
 use raft_protocol::store::{Action, Answer, Condition, Item};
 use raft_protocol::{Index, linear};
@@ -33,7 +34,7 @@ pub static WORKLOAD: Workload = Workload {
     },
     finish: None,
     judge: |history| vec![is_linearizable(history), is_gapless(history)],
-    faults: Faults {
+    faults: NemesisConfig {
         role: "raft-node",
         kinds: FaultKind::ALL,
         // A majority keeps running.
@@ -41,7 +42,7 @@ pub static WORKLOAD: Workload = Workload {
         is_target: |view| view["role"] == "leader",
         repair: Duration::ZERO,
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 fn connect(client: &Client) -> Result<client::Client, Error> {
@@ -141,7 +142,7 @@ fn shown(pb::Item { value, version, created, .. }: pb::Item) -> Value {
 }
 
 /// Each operation takes effect at one moment between its call and its answer.
-fn is_linearizable(history: &History) -> Judgement {
+fn is_linearizable(history: &History) -> CheckResult {
     let calls = history.calls.iter().enumerate().filter(|(_, call)| call.operation != "watch");
     let moments = |(place, call): (usize, &Call)| {
         [(call.began_us, false, place), (call.ended_us, true, place)]
@@ -176,7 +177,7 @@ fn is_linearizable(history: &History) -> Judgement {
             (places.len(), Some(Violation { reason: contradiction.explanation, calls }))
         }
     };
-    Judgement::new("raft/linearizable", title, checked, violation)
+    CheckResult::new("raft/linearizable", title, checked, violation)
 }
 
 fn begin(operations: &mut linear::History, at: Duration, call: &Call) -> OperationId {
@@ -215,7 +216,7 @@ fn answer(operation: &str, answer: &Value) -> Answer {
 }
 
 /// The watch returns each change once and in order.
-fn is_gapless(history: &History) -> Judgement {
+fn is_gapless(history: &History) -> CheckResult {
     let version = |answer: &Value| answer["version"].as_u64();
     let watched = history.answered("watch");
     let watched = watched.filter_map(|(place, _, change)| Some((version(change)?, place)));
@@ -241,5 +242,5 @@ fn is_gapless(history: &History) -> Judgement {
         })
     });
     let title = "A watch returns every change once and in order";
-    Judgement::new("raft/gapless-watch", title, watched.len(), violation)
+    CheckResult::new("raft/gapless-watch", title, watched.len(), violation)
 }

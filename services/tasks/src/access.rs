@@ -113,15 +113,15 @@ impl Access {
 /// The warning for a master that demands neither a token nor a certificate.
 pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
     let has_token = settings.get("TASKS_TOKEN").or(settings.get("TASKS_TOKEN_FILE")).is_some();
-    let has_tls = settings.get("CHASSIS_TLS_DIR").is_some()
-        && settings.get("CHASSIS_TLS_OPTIONAL") != Some("on");
+    let has_tls = settings.get("ENSEMBLE_TLS_DIR").is_some()
+        && settings.get("ENSEMBLE_TLS_OPTIONAL") != Some("on");
     (!has_token && !has_tls).then_some(
         "Every local user of this machine can run commands as you; set TASKS_TOKEN to prevent it",
     )
 }
 
 /// What `ensemble up` says when it has started a role with these settings.
-pub fn notices(role: &str, settings: &Environment) -> Vec<&'static str> {
+pub fn notifications(role: &str, settings: &Environment) -> Vec<&'static str> {
     if role != "task-master" {
         return Vec::new();
     }

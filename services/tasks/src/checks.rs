@@ -104,10 +104,10 @@ mod tests {
         stage.see(&new);
         // The last view of a frozen worker proves nothing.
         stage.pass(10_000);
-        stage.assert_holds("tasks/no-overlap");
+        stage.assert_passed("tasks/no-overlap");
         old.view = Some(view(2, 1));
         stage.see(&old);
-        stage.assert_broken("tasks/no-overlap", &["task 7", "attempt 1 on a", "b has begun"]);
+        stage.assert_failed("tasks/no-overlap", &["task 7", "attempt 1 on a", "b has begun"]);
     }
 
     #[test]

@@ -11,7 +11,7 @@
 //! | `client.rs` | the typed client, and a worker's connection |
 //! | `role.rs` | the processes `task-master` and `task-worker`, and their settings |
 //! | `commands.rs`, `checks.rs` | `ensemble tasks …`, and the guarantees |
-//! | `workload.rs` | what `ensemble prove tasks` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test tasks` does, and the rules that it can break |
 //!
 //! A command runs under a shim, which ends it with everything that it has started when its
 //! worker dies, freezes or loses its lease: see [`chassis::platform::shim`]. So a task may
@@ -34,7 +34,7 @@ mod workload;
 
 use command::Panel;
 
-pub use self::access::notices;
+pub use self::access::notifications;
 pub use self::commands::COMMANDS;
 pub use self::role::{MASTER, ROLES, WORKER};
 pub use self::workload::WORKLOAD;

@@ -1,14 +1,14 @@
-//! What `ensemble prove tasks` does: clients submit tasks and wait for them. An attempt holds a
+//! What `ensemble test tasks` does: clients submit tasks and wait for them. An attempt holds a
 //! lock while any of its processes lives, and so notices another one.
 
-mod flaws;
+mod bugs;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chassis::client::CallError;
 use chassis::platform::shim::SHELL;
-use prove::{Client, Failure, Faults, History, Judgement, Violation, Workload};
+use fault_test::{CheckResult, Client, Failure, History, NemesisConfig, Violation, Workload};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -30,7 +30,7 @@ const CMD_COMMAND: &str = concat!(
     r#" & del "%TEMP%\ensemble-%RUN%-%TASK_ID%""#,
 );
 /// The label of all tasks of a proof.
-const RUN: &str = "prove";
+const RUN: &str = "test";
 /// The label with the name of a task.
 const NAME: &str = "name";
 /// A worker that was lost keeps its tasks for some time.
@@ -45,13 +45,13 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(submit(client)),
     finish: Some(|client| Box::pin(read_all(client))),
     judge: |history| vec![ends_once(history), runs_alone(history)],
-    faults: Faults {
+    faults: NemesisConfig {
         at_once: |nodes| nodes / 2,
         // A master.
         is_target: |view| view["queue"].is_object(),
-        ..Faults::of_processes("tasks")
+        ..NemesisConfig::of_processes("tasks")
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 fn connect(client: &Client, deadline: Duration) -> anyhow::Result<client::Client> {
@@ -142,7 +142,7 @@ fn submitted(history: &History, name: &str) -> Option<usize> {
     history.of("submit").find(|(_, call)| self::name(&call.input) == name).map(|(place, _)| place)
 }
 
-fn ends_once(history: &History) -> Judgement {
+fn ends_once(history: &History) -> CheckResult {
     let (mut last, mut names) = (BTreeMap::new(), BTreeMap::new());
     let mut twice = None;
     for (place, _, task) in history.answered("read") {
@@ -176,10 +176,10 @@ fn ends_once(history: &History) -> Judgement {
     };
     let title = "Every accepted task succeeds, and ends once";
     let violation = twice.or(submitted).or_else(ended);
-    Judgement::new("tasks/end-once", title, last.len(), violation)
+    CheckResult::new("tasks/end-once", title, last.len(), violation)
 }
 
-fn runs_alone(history: &History) -> Judgement {
+fn runs_alone(history: &History) -> CheckResult {
     let read: Vec<_> = history.answered("read").collect();
     let overlap = read.iter().find(|(_, _, task)| task["exit_code"] == OVERLAP);
     let violation = overlap.map(|(place, _, task)| {
@@ -188,5 +188,5 @@ fn runs_alone(history: &History) -> Judgement {
         Violation { reason, calls: submitted(history, name).into_iter().chain([*place]).collect() }
     });
     let title = "No two attempts of a task run at the same time";
-    Judgement::new("tasks/one-attempt", title, read.len(), violation)
+    CheckResult::new("tasks/one-attempt", title, read.len(), violation)
 }

@@ -10,7 +10,7 @@
 //! | `client.rs` | the typed client |
 //! | `commands.rs` | `ensemble text …`, which is also the form in the console |
 //! | `checks.rs` | its guarantees, checked on the state that a process reports |
-//! | `workload.rs` | what `ensemble prove text` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test text` does, and the rules that it can break |
 //!
 //! Any process can answer any request, so a client goes on to the next one when a process fails.
 

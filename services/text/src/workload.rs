@@ -1,9 +1,9 @@
-//! What `ensemble prove text` does: clients send texts and numbers, and compare the answers.
+//! What `ensemble test text` does: clients send texts and numbers, and compare the answers.
 
-mod flaws;
+mod bugs;
 
 use chassis::client::AnyNode;
-use prove::{Client, Failure, Faults, History, Judgement, Workload};
+use fault_test::{CheckResult, Client, Failure, History, NemesisConfig, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -21,8 +21,8 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(ask(client)),
     finish: None,
     judge,
-    faults: Faults::of_processes("text"),
-    flaws: flaws::FLAWS,
+    faults: NemesisConfig::of_processes("text"),
+    bugs: bugs::BUGS,
 };
 
 /// Draws an operation and its input.
@@ -75,9 +75,9 @@ async fn ask(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn judge(history: &History) -> Vec<Judgement> {
+fn judge(history: &History) -> Vec<CheckResult> {
     let title = "Every answer is right, and belongs to its request";
-    vec![history.judge_answers("text/right-answers", title, |input, answer| {
+    vec![history.check_responses("text/right-answers", title, |input, answer| {
         let expected = self::answer(input);
         let wrong = || format!("the answer to {input} is {expected}, not {answer}");
         if *answer == expected { Ok(()) } else { Err(wrong()) }

@@ -4,7 +4,7 @@ import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
 import { cut, some } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
-import { Token, enter, leave, walk } from "/page/token.js";
+import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { list, number, record, text } from "/page/values.js";
 
 export class Drawing {
@@ -30,7 +30,7 @@ export class Drawing {
     this.keyed = new Keyed(
       this.nodes,
       (_key, { node }) =>
-        new Token(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: unit() * 1.6,
           gap: 0.4,
         }),
@@ -40,7 +40,7 @@ export class Drawing {
       },
       leave,
     );
-    walk(this.picture, () => [...this.keyed.made.values()]);
+    walk(this.picture, () => [...this.keyed.elements.values()]);
   }
 
   update(app, jumped) {
@@ -67,7 +67,7 @@ export class Drawing {
       this.keyed.reset();
     }
     this.keyed.show(members.map((member) => [member.node.key, member]));
-    enter(this.keyed.made.values());
+    enter(this.keyed.elements.values());
     this.drawToken(members, jumped);
   }
 

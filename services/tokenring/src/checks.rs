@@ -83,13 +83,13 @@ mod tests {
     fn number_that_two_nodes_use_is_a_violation() {
         let mut stage = Stage::new(LockChecks::default());
         stage.see(&Actor::new("tokenring/l1", view(5, None)));
-        stage.assert_unjudged("tokenring/one-use");
+        stage.assert_inconclusive("tokenring/one-use");
         stage.see(&Actor::new("tokenring/l1", view(6, Some(6))));
         stage.see(&Actor::new("tokenring/l2", view(8, Some(8))));
         stage.see(&Actor::new("tokenring/l2", view(8, Some(8))));
-        stage.assert_holds("tokenring/one-use");
+        stage.assert_passed("tokenring/one-use");
         stage.see(&Actor::new("tokenring/l3", view(8, Some(8))));
-        stage.assert_broken("tokenring/one-use", &["8: at tokenring/l2 and at tokenring/l3"]);
+        stage.assert_failed("tokenring/one-use", &["8: at tokenring/l2 and at tokenring/l3"]);
     }
 
     #[test]
@@ -98,11 +98,11 @@ mod tests {
         stage.see(&Actor::new("tokenring/l1", view(7, None)));
         let restarted = Actor::new("tokenring/l1", view(6, None));
         stage.see(&Actor { started: restarted.started.map(|at| at + 1), ..restarted.clone() });
-        stage.assert_holds("tokenring/growing");
+        stage.assert_passed("tokenring/growing");
         stage.see(&Actor {
             started: restarted.started.map(|at| at + 1),
             ..Actor::new("tokenring/l1", view(5, None))
         });
-        stage.assert_broken("tokenring/growing", &["6, then 5"]);
+        stage.assert_failed("tokenring/growing", &["6, then 5"]);
     }
 }

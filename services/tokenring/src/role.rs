@@ -63,7 +63,7 @@ pub static ROLES: &[&Role] = &[&NODE];
 
 fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
     let (settings, machines) = read_settings(environment)?;
-    if settings.id.is_none() && environment.get("CHASSIS_TIED") != Some("on") {
+    if settings.id.is_none() && environment.get("ENSEMBLE_EXIT_WITH_PARENT") != Some("on") {
         // The node asks for its name before it listens.
         return Ok(([127, 0, 0, 1], 0).into());
     }

@@ -7,12 +7,12 @@ use anyhow::Context as _;
 use chassis::peers::{Peer, Peers};
 use chassis::process::compat::print;
 use chassis::server::status::{exhausted, invalid, status_with_reason};
-use chassis::{Callers, EffectHandler, Events, Inbox, Services, Shutdown, time_left};
+use chassis::{EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, time_left};
 use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServiceServer};
-use protocol::{Input, NodeId, Ticket};
+use protocol::{Input, NodeId, RequestId};
 use tokenring_protocol::{
-    Event, Lock, Message, Notice, Number, Reason, Refusal, Request, Ring, TokenRing,
+    Event, Lock, Message, Notification, Number, Reason, Refusal, Request, Ring, TokenRing,
 };
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ pub(crate) struct Service(Arc<Shared>);
 
 struct Shared {
     inbox: Inbox<TokenRing>,
-    callers: Callers<TokenRing, Result<Number, Refusal>>,
+    callers: PendingRequests<TokenRing, Result<Number, Refusal>>,
     peers: Peers<TokenRing>,
     storage: Storage,
     events: Events,
@@ -51,7 +51,7 @@ impl Service {
         ring: Ring,
         prints_token: bool,
     ) -> Self {
-        let callers = Callers::new(inbox.clone(), Request::Cancel);
+        let callers = PendingRequests::new(inbox.clone(), Request::Cancel);
         let (ring, ended) = (ring.into(), watch::Sender::default());
         let shared = Shared { inbox, callers, peers, storage, events, ring, prints_token, ended };
         let service = Self(Arc::new(shared));
@@ -84,7 +84,7 @@ impl Service {
     }
 
     /// Sends a request to the protocol and waits for its outcome.
-    async fn ask(&self, request: impl FnOnce(Ticket) -> Request) -> Result<Number, Status> {
+    async fn ask(&self, request: impl FnOnce(RequestId) -> Request) -> Result<Number, Status> {
         let outcome = self.0.callers.ask(request).await.unwrap_or(Err(Refusal::Stopping));
         outcome.map_err(|refusal| match refusal {
             Refusal::Taken => refuse(TAKEN, "somebody else has the lock"),
@@ -118,10 +118,12 @@ impl Drop for Renewal<'_> {
 }
 
 impl EffectHandler<TokenRing> for Service {
-    fn notify(&mut self, notice: Notice) {
-        let event = match notice {
-            Notice::Settled(ticket, outcome) => return self.0.callers.settle(ticket, outcome),
-            Notice::Revoked(number, reason) => {
+    fn notify(&mut self, notification: Notification) {
+        let event = match notification {
+            Notification::Settled(request_id, outcome) => {
+                return self.0.callers.settle(request_id, outcome);
+            }
+            Notification::Revoked(number, reason) => {
                 self.0.ended.send_replace(number);
                 let why = match reason {
                     Reason::Expired => "it was not renewed",
@@ -130,19 +132,21 @@ impl EffectHandler<TokenRing> for Service {
                 };
                 format!("revoked lock {number}: {why}")
             }
-            Notice::Ring(ring) => {
+            Notification::Ring(ring) => {
                 *self.0.ring.lock().expect("no holder panics") = ring;
                 return self.link_ring();
             }
-            Notice::Event(Event::Received(number)) => {
+            Notification::Event(Event::Received(number)) => {
                 if self.0.prints_token {
                     print(format_args!("Token: {number}."));
                 }
                 return tracing::debug!(%number, "received the token");
             }
-            Notice::Event(Event::Created(number)) => format!("created token {number}"),
-            Notice::Event(Event::Silent(node)) => format!("cannot reach {}", self.name(node)),
-            Notice::Event(Event::Returned(node)) => format!("hears {} again", self.name(node)),
+            Notification::Event(Event::Created(number)) => format!("created token {number}"),
+            Notification::Event(Event::Silent(node)) => format!("cannot reach {}", self.name(node)),
+            Notification::Event(Event::Returned(node)) => {
+                format!("hears {} again", self.name(node))
+            }
         };
         self.0.events.tell(&event);
     }
@@ -176,7 +180,7 @@ impl LockService for Service {
         }
         let lease = Duration::from_millis(lease_ms.into());
         let lock = Lock { label, lease, is_try };
-        let waiting = timeout(wait, self.ask(|ticket| Request::Lock(ticket, lock)));
+        let waiting = timeout(wait, self.ask(|request_id| Request::Lock(request_id, lock)));
         let late = |_| Status::deadline_exceeded("the lock did not become free in time");
         let Number(fence) = waiting.await.map_err(late)??;
         Ok(Response::new(pb::LockResponse { fence, lease_ms }))
@@ -187,7 +191,7 @@ impl LockService for Service {
         request: tonic::Request<pb::RenewRequest>,
     ) -> Result<Response<pb::RenewResponse>, Status> {
         let pb::RenewRequest { fence, wait_ms } = request.into_inner();
-        let number = self.ask(|ticket| Request::Renew(ticket, Number(fence))).await?;
+        let number = self.ask(|request_id| Request::Renew(request_id, Number(fence))).await?;
         let mut renewal = Renewal { service: self, number, is_answered: false };
         let mut ended = self.0.ended.subscribe();
         let wait = Duration::from_millis(wait_ms.min(RENEWAL_WAIT_LIMIT_MS).into());
@@ -204,7 +208,7 @@ impl LockService for Service {
         request: tonic::Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {
         let number = Number(request.into_inner().fence);
-        self.ask(|ticket| Request::Unlock(ticket, number)).await?;
+        self.ask(|request_id| Request::Unlock(request_id, number)).await?;
         self.0.ended.send_replace(number);
         Ok(Response::new(pb::UnlockResponse {}))
     }

@@ -1,12 +1,14 @@
-//! What `ensemble prove tokenring` does: clients take the lock in turns, and its fencing numbers
+//! What `ensemble test tokenring` does: clients take the lock in turns, and its fencing numbers
 //! have to tell them apart.
 
-mod flaws;
+mod bugs;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use prove::{Client, Failure, FaultKind, Faults, History, Judgement, Violation, Workload};
+use fault_test::{
+    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Violation, Workload,
+};
 use rand::Rng as _;
 use serde_json::json;
 use tokenring_protocol::HOPS;
@@ -26,7 +28,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(lock(client)),
     finish: None,
     judge: |history| vec![has_own_number(history), has_one_holder(history)],
-    faults: Faults {
+    faults: NemesisConfig {
         role: "tokenring-node",
         kinds: FaultKind::ALL,
         // The last node goes on alone.
@@ -34,7 +36,7 @@ pub static WORKLOAD: Workload = Workload {
         is_target: |view| view["has_token"] == true,
         repair: Duration::ZERO,
     },
-    flaws: flaws::FLAWS,
+    bugs: bugs::BUGS,
 };
 
 async fn lock(mut client: Client) -> Result<(), Failure> {
@@ -69,7 +71,7 @@ async fn lock(mut client: Client) -> Result<(), Failure> {
 }
 
 /// No two locks have the same number.
-fn has_own_number(history: &History) -> Judgement {
+fn has_own_number(history: &History) -> CheckResult {
     let (mut users, mut checked, mut violation) = (BTreeMap::new(), 0, None);
     for (place, _, answer) in history.answered("lock") {
         checked += 1;
@@ -80,12 +82,12 @@ fn has_own_number(history: &History) -> Judgement {
         }
     }
     let title = "No fencing number is used for two locks";
-    Judgement::new("tokenring/own-number", title, checked, violation)
+    CheckResult::new("tokenring/own-number", title, checked, violation)
 }
 
 /// The locks of one token exclude each other, and their numbers grow. Another token replaces one
 /// that seems to be lost, so their locks may overlap.
-fn has_one_holder(history: &History) -> Judgement {
+fn has_one_holder(history: &History) -> CheckResult {
     let unlocks = history.answered("unlock");
     let unlocks = unlocks.map(|(place, call, _)| (call.input["fence"].as_u64(), (place, call)));
     let unlocks: BTreeMap<_, _> = unlocks.collect();
@@ -113,5 +115,5 @@ fn has_one_holder(history: &History) -> Judgement {
         }
     }
     let title = "A token has one lock at a time, and the fencing numbers grow";
-    Judgement::new("tokenring/one-holder", title, locks.len(), violation)
+    CheckResult::new("tokenring/one-holder", title, locks.len(), violation)
 }

@@ -186,7 +186,7 @@ async fn node_asks_for_its_name_and_takes_commands_in_the_terminal() {
     let machines = format!(r#"{{"l1": "{}", "l2": "{}"}}"#, ring.addresses[0], ring.addresses[1]);
     std::fs::write(&file, machines).expect("written");
     let variables = [
-        ("CHASSIS_TIED", "off"),
+        ("ENSEMBLE_EXIT_WITH_PARENT", "off"),
         ("TOKENRING_MACHINES", file.to_str().expect("a name")),
         ("TOKENRING_DIRECTORY", ring.folder.path().to_str().expect("a name")),
         patience,

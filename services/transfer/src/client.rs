@@ -11,7 +11,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use chassis::platform::FileExt as _;
 use command::bytes::shown;
 pub use transfer_protocol::View;
-use transfer_protocol::{Action, Greeting, Notice, Request, Transfer, Welcome};
+use transfer_protocol::{Action, Greeting, Notification, Request, Transfer, Welcome};
 
 pub use self::directories::GetOptions;
 pub use crate::addresses::Addresses;
@@ -221,10 +221,10 @@ fn drive(
         endpoint.turn(INTERVAL).context("using the UDP socket")?;
         endpoint.strangers.clear();
         endpoint.dropped.clear();
-        for (_, notice) in std::mem::take(&mut endpoint.shared.notices) {
+        for (_, notification) in std::mem::take(&mut endpoint.shared.notifications) {
             let Some(end) = endpoint.ends.get_mut(&0) else { continue };
-            match notice {
-                Notice::Found(welcome) => {
+            match notification {
+                Notification::Found(welcome) => {
                     // After a restart of the server, this releases the file that is resumed.
                     end.replace_content(Content::None);
                     let (content, progress) = receive(&welcome).inspect_err(|_| {
@@ -233,12 +233,14 @@ fn drive(
                     endpoint.ends.entry(0).and_modify(|end| _ = end.replace_content(content));
                     endpoint.request(0, Request::Resume(progress));
                 }
-                Notice::Store => endpoint.store(0),
-                Notice::Discard => end.discard(),
-                Notice::ChangePort => endpoint.shared.socket = Socket::new(bind_for(address)?)?,
-                Notice::Done => return Ok(Ok(())),
-                Notice::Failed(reason) => return Ok(Err(reason)),
-                Notice::Closed => (),
+                Notification::Store => endpoint.store(0),
+                Notification::Discard => end.discard(),
+                Notification::ChangePort => {
+                    endpoint.shared.socket = Socket::new(bind_for(address)?)?
+                }
+                Notification::Done => return Ok(Ok(())),
+                Notification::Failed(reason) => return Ok(Err(reason)),
+                Notification::Closed => (),
             }
         }
         if shown_at + INTERVAL <= endpoint.now() {

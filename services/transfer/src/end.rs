@@ -9,7 +9,7 @@ use std::time::Duration;
 use chassis::platform::{FileExt as _, read_vectored_at, write_vectored_at};
 use protocol::{Effect, Input, Outbox, Protocol as _};
 use transfer_protocol::{
-    Message, Notice, Packet, Part, Record, Request, Timer, Transfer, document,
+    Message, Notification, Packet, Part, Record, Request, Timer, Transfer, document,
 };
 
 use crate::partial::{self, Partial};
@@ -50,8 +50,8 @@ pub(crate) struct Shared {
     pub(crate) side: Side,
     /// The block of a file that is hashed.
     pub(crate) block: Vec<u8>,
-    /// Notices for the owner of the endpoint, with the number of their transfer.
-    pub(crate) notices: Vec<(u64, Notice)>,
+    /// Notifications for the owner of the endpoint, with the number of their transfer.
+    pub(crate) notifications: Vec<(u64, Notification)>,
 }
 
 /// Datagrams that leave together.
@@ -171,9 +171,9 @@ impl End {
                     partial.save_progress(progress)?;
                 }
             }
-            Effect::Notify(notice) => {
+            Effect::Notify(notification) => {
                 self.write(buffer)?;
-                shared.notices.push((self.number, notice));
+                shared.notifications.push((self.number, notification));
             }
             Effect::Send(_, Packet { id, message: Message::Data { number, least, to, part } }) => {
                 let datagram = self.add_to_batch(part, shared)?;

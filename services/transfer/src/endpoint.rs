@@ -65,9 +65,9 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     pub(crate) fn new(socket: UdpSocket, key: Option<String>, side: Side) -> io::Result<Self> {
-        let (socket, notices) = (Socket::new(socket)?, Vec::new());
+        let (socket, notifications) = (Socket::new(socket)?, Vec::new());
         Ok(Self {
-            shared: Shared { socket, key, side, notices, block: Vec::new() },
+            shared: Shared { socket, key, side, notifications, block: Vec::new() },
             ends: BTreeMap::new(),
             strangers: Vec::new(),
             dropped: Vec::new(),
@@ -92,7 +92,7 @@ impl Endpoint {
         let now = self.now();
         let advance = |end: &mut End| end.advance(now, &mut self.shared);
         let next = self.ends.values_mut().map(advance).min().unwrap_or(Duration::MAX);
-        if !is_busy && self.shared.notices.is_empty() && self.strangers.is_empty() {
+        if !is_busy && self.shared.notifications.is_empty() && self.strangers.is_empty() {
             let wait = next.saturating_sub(self.now()).min(patience);
             if !wait.is_zero() {
                 self.shared.socket.wait_for_input(wait, &self.waker.0)?;

@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use chassis::platform::{
-    DirBuilderExt as _, file_mode, free_space, is_own, open_folder, refuse_links, set_file_mode,
+    DirBuilderExt as _, file_mode, free_space, is_own, open_directory, refuse_links, set_file_mode,
 };
 use serde::{Deserialize, Serialize};
 use transfer_protocol::Attributes;
@@ -156,7 +156,7 @@ pub(crate) fn make_directory(path: &Path, attributes: Attributes) -> io::Result<
         return Ok(());
     }
     let mode = attributes.mode & if is_new { 0o777 } else { file_mode(&metadata) };
-    set_attributes(&open_folder(path)?, mode | 0o700, Some(attributes.modified_ns))
+    set_attributes(&open_directory(path)?, mode | 0o700, Some(attributes.modified_ns))
 }
 
 /// Rejects names that lead out of the directory, or that no terminal shows.

@@ -10,7 +10,7 @@
 //! | `server.rs`, `role.rs` | the process `transfer-server`, its limits and settings |
 //! | `client.rs`, `addresses.rs`, `commands.rs` | `ensemble transfer …` |
 //! | `checks.rs`, `panel/` | its guarantees and its page in the console |
-//! | `workload.rs` | what `ensemble prove transfer` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test transfer` does, and the rules that it can break |
 
 mod addresses;
 mod checks;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chassis::platform::{
-    FileExt as _, OpenOptionsExt as _, change_stamp, disk_usage, file_mode, is_own, open_folder,
+    FileExt as _, OpenOptionsExt as _, change_stamp, disk_usage, file_mode, is_own, open_directory,
     refuse_links, replace_file,
 };
 use transfer_protocol::Attributes;
@@ -180,7 +180,7 @@ impl Partial {
         fs::create_dir_all(parent)?;
         if let Some(attributes) = target.attributes.filter(|attributes| attributes.is_directory) {
             make_directory(&path, attributes)?;
-            return open_folder(parent)?.sync_all();
+            return open_directory(parent)?.sync_all();
         }
         let mut hidden = hidden.map_or_else(|| target.create(), Ok)?;
         hidden.file.set_len(target.size)?;
@@ -200,7 +200,7 @@ impl Partial {
         replace_file(&hidden.path, &path)?;
         // The hidden name may already belong to the next transfer.
         hidden.is_kept = true;
-        open_folder(parent)?.sync_all()
+        open_directory(parent)?.sync_all()
     }
 
     pub(crate) fn delete(mut self) {

@@ -14,7 +14,7 @@ use chassis::Events;
 use chassis::telemetry::Metric;
 use command::bytes::shown;
 use serde::Serialize;
-use transfer_protocol::{self as protocol, Notice, Request};
+use transfer_protocol::{self as protocol, Notification, Request};
 
 use self::admission::Listing;
 use crate::end::{Content, End};
@@ -174,8 +174,8 @@ impl Server {
             let is_idle = is_shown && self.endpoint.ends.is_empty();
             let patience = if is_idle { TRIM_SOON } else { VIEW_INTERVAL };
             self.endpoint.turn(patience).context("using the UDP socket")?;
-            for (number, notice) in std::mem::take(&mut self.endpoint.shared.notices) {
-                self.handle_notice(number, notice);
+            for (number, notification) in std::mem::take(&mut self.endpoint.shared.notifications) {
+                self.handle_notice(number, notification);
             }
             for (peer, start) in std::mem::take(&mut self.endpoint.dropped) {
                 let reason = match wire::sealed_id(&start) {
@@ -261,18 +261,18 @@ impl Server {
         }
     }
 
-    fn handle_notice(&mut self, number: u64, notice: Notice) {
+    fn handle_notice(&mut self, number: u64, notification: Notification) {
         let Some(end) = self.endpoint.ends.get_mut(&number) else { return };
-        let failure = match notice {
-            Notice::Store => return self.endpoint.store(number),
-            Notice::Closed => return self.remove(number),
-            Notice::Discard => return end.discard(),
-            Notice::Found(_) | Notice::ChangePort => return,
-            Notice::Done => {
+        let failure = match notification {
+            Notification::Store => return self.endpoint.store(number),
+            Notification::Closed => return self.remove(number),
+            Notification::Discard => return end.discard(),
+            Notification::Found(_) | Notification::ChangePort => return,
+            Notification::Done => {
                 end.is_done = true;
                 None
             }
-            Notice::Failed(reason) => Some(shown(reason.as_bytes())),
+            Notification::Failed(reason) => Some(shown(reason.as_bytes())),
         };
         let end = &self.endpoint.ends[&number];
         let is_list = matches!(end.content, Content::List(..));

@@ -1,13 +1,15 @@
-//! What `ensemble prove transfer` does: clients send and receive a few files, and compare their
+//! What `ensemble test transfer` does: clients send and receive a few files, and compare their
 //! hashes.
 
-mod flaws;
+mod bugs;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::time::Instant;
 
-use prove::{Call, Failure, Faults, History, Judgement, Outcome, Violation, Workload};
+use fault_test::{
+    Call, CheckResult, Failure, History, NemesisConfig, Outcome, Violation, Workload,
+};
 use rand::{Rng as _, RngCore as _};
 use serde_json::json;
 
@@ -29,8 +31,8 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(put_and_get(client)),
     finish: None,
     judge,
-    faults: Faults::of_processes("transfer"),
-    flaws: flaws::FLAWS,
+    faults: NemesisConfig::of_processes("transfer"),
+    bugs: bugs::BUGS,
 };
 
 /// Identifies a content.
@@ -38,7 +40,7 @@ fn hash(content: &[u8]) -> String {
     blake3::hash(content).to_hex()[..16].to_owned()
 }
 
-async fn put_and_get(mut client: prove::Client) -> Result<(), Failure> {
+async fn put_and_get(mut client: fault_test::Client) -> Result<(), Failure> {
     let address = client.other_addresses("transfer", "port").await?.remove(0);
     let server = tokio::task::spawn_blocking(move || Addresses::resolve(&address));
     let (patience, key) = (client.deadline(), client.setting("TRANSFER_KEY"));
@@ -91,7 +93,7 @@ fn file(call: &Call) -> &str {
     call.input["file"].as_str().unwrap_or_default()
 }
 
-fn judge(history: &History) -> Vec<Judgement> {
+fn judge(history: &History) -> Vec<CheckResult> {
     let calls = &history.calls;
     let mut puts: Vec<_> = history.answered("put").map(|(place, ..)| place).collect();
     puts.sort_unstable_by_key(|place| calls[*place].ended_us);
@@ -138,5 +140,5 @@ fn judge(history: &History) -> Vec<Judgement> {
     });
     let title = "A stored file is there, byte for byte, until a newer one replaces it";
     let checked = history.answered("get").count();
-    vec![Judgement::new("transfer/byte-for-byte", title, checked, violation)]
+    vec![CheckResult::new("transfer/byte-for-byte", title, checked, violation)]
 }

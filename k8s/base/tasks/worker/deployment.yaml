@@ -33,7 +33,7 @@ spec:
                 secretKeyRef:
                   name: tasks
                   key: token
-            - name: CHASSIS_GRACE_MS
+            - name: ENSEMBLE_GRACE_MS
               value: "55000"
             - name: OTEL_EXPORTER_OTLP_TRACES_ENDPOINT
               value: http://console:4317

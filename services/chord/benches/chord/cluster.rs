@@ -71,6 +71,6 @@ impl Cluster {
 
 fn start(name: &str, binary: &str, arguments: [String; 2]) -> anyhow::Result<Process> {
     let mut command = Command::new(binary);
-    command.env_clear().env("CHASSIS_TIED", "on").args(arguments);
+    command.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on").args(arguments);
     Process::start(name, command)
 }

@@ -32,7 +32,7 @@ async fn watch(
     pace: Pace,
 ) -> anyhow::Result<()> {
     tokio::time::sleep(SETTLING).await;
-    let used = usage::processor_percent(&cluster.processes, pace.idle).await?;
+    let used = usage::cpu_percent(&cluster.processes, pace.idle).await?;
     for (who, processes) in [
         ("the largest node", &cluster.processes[..]),
         ("the registry", cluster.registry.as_slice()),

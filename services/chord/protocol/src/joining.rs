@@ -15,7 +15,7 @@ use std::time::Duration;
 use protocol::Outbox;
 
 use crate::lookup::Goal;
-use crate::{Answer, Chord, Description, Event, Id, Interval, Joined, Notice, Peer, Phase};
+use crate::{Answer, Chord, Description, Event, Id, Interval, Joined, Notification, Peer, Phase};
 use crate::{Purpose, Question};
 
 /// A joining node waits for an answer at most eight times as long as a member.
@@ -87,7 +87,7 @@ impl Chord {
         self.phase = Phase::Member;
         Self::emit(Event::Founded, out);
         let me = self.config.me.clone();
-        out.notify(Notice::Joined(Joined { predecessor: me.clone(), successor: me }));
+        out.notify(Notification::Joined(Joined { predecessor: me.clone(), successor: me }));
         self.try_become_ready(out);
     }
 
@@ -150,7 +150,7 @@ impl Chord {
         };
         self.phase = Phase::Member;
         let predecessor = before.clone().unwrap_or_else(|| successor.clone());
-        out.notify(Notice::Joined(Joined { predecessor, successor: successor.clone() }));
+        out.notify(Notification::Joined(Joined { predecessor, successor: successor.clone() }));
         self.ask(&successor, Question::Notify, Purpose::Notify, out);
         // The ping announces this node to its predecessor.
         if let Some(before) = before {
@@ -276,10 +276,10 @@ impl Chord {
 
     fn finish_leaving(&mut self, out: &mut Outbox<Self>) {
         self.phase = Phase::Left;
-        // Callers may still wait for the node to join.
+        // PendingRequests may still wait for the node to join.
         for lookup in self.callers.values().copied().collect::<Vec<_>>() {
             self.retry_later(lookup, out);
         }
-        out.notify(Notice::Left);
+        out.notify(Notification::Left);
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::{Outbox, Ticket};
+use protocol::{Outbox, RequestId};
 
 use crate::{
     Action, Answer, Body, Chord, Content, Decline, Hop, Id, Item, Key, Listing, Operation, Outcome,
@@ -25,11 +25,11 @@ const RECENT_WRITES: usize = 4096;
 #[derive(Debug)]
 pub(crate) enum Caller {
     /// To this node's own lookup.
-    Own(Ticket),
+    Own(RequestId),
     /// To a node that asked directly.
-    Peer(Peer, Ticket),
+    Peer(Peer, RequestId),
     /// To the node that began a recursive lookup, with the path.
-    Route(Peer, Ticket, Vec<Hop>),
+    Route(Peer, RequestId, Vec<Hop>),
 }
 
 /// The last writes of this node. The retry of an earlier write must not undo a later one.
@@ -255,22 +255,22 @@ impl Chord {
 
     fn reply(&mut self, caller: Caller, outcome: Outcome, out: &mut Outbox<Self>) {
         match caller {
-            Caller::Own(ticket) => self.on_outcome(ticket, outcome, out),
-            Caller::Peer(peer, ticket) => {
-                self.answer(&peer, ticket, Answer::Performed(outcome), out);
+            Caller::Own(request_id) => self.on_outcome(request_id, outcome, out),
+            Caller::Peer(peer, request_id) => {
+                self.answer(&peer, request_id, Answer::Performed(outcome), out);
             }
-            Caller::Route(origin, ticket, path) if origin == self.config.me => {
-                self.on_routed(ticket, outcome, path, out);
+            Caller::Route(origin, request_id, path) if origin == self.config.me => {
+                self.on_routed(request_id, outcome, path, out);
             }
-            Caller::Route(origin, ticket, path) => {
-                self.send(&origin, Body::Routed { ticket, outcome, path }, out);
+            Caller::Route(origin, request_id, path) => {
+                self.send(&origin, Body::Routed { request_id, outcome, path }, out);
             }
         }
     }
 
     /// Whether a write of this lookup waits for replicas at this node.
-    pub(crate) fn has_pending_write(&self, ticket: Ticket) -> bool {
-        let own = |caller: &Caller| matches!(caller, Caller::Own(of) if *of == ticket);
+    pub(crate) fn has_pending_write(&self, request_id: RequestId) -> bool {
+        let own = |caller: &Caller| matches!(caller, Caller::Own(of) if *of == request_id);
         self.writes.values().any(|write| own(&write.caller))
     }
 }

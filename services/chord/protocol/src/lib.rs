@@ -60,7 +60,7 @@ mod vocabulary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::{Input, Outbox, Protocol, Ticket};
+use protocol::{Input, Outbox, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -76,8 +76,8 @@ use self::suspicion::Suspicion;
 pub use self::view::{Totals, View};
 pub use self::vocabulary::{
     Action, Answer, Body, Content, Decline, Description, Event, Fingerprint, Hop, Item, Joined,
-    Key, Listing, MemberCount, Message, Mode, Notice, Operation, Outcome, Page, Peer, Performed,
-    Question, Reason, Record, Refusal, Request, Route, Stamp, Timer, Value, WriteId,
+    Key, Listing, MemberCount, Message, Mode, Notification, Operation, Outcome, Page, Peer,
+    Performed, Question, Reason, Record, Refusal, Request, Route, Stamp, Timer, Value, WriteId,
 };
 
 /// The longest key, in bytes.
@@ -175,7 +175,7 @@ enum Purpose {
     /// Acknowledges that this node leaves.
     Leave,
     /// Belongs to the lookup with this ticket.
-    Lookup(Ticket),
+    Lookup(RequestId),
     /// Replicates this write.
     Copy((Id, Key), Stamp),
     /// Compares and repairs keys.
@@ -201,10 +201,10 @@ pub struct Chord {
     contacts: Vec<Peer>,
     /// The last ticket. The first one is random, so that a restarted node does not reuse tickets.
     last_ticket: u64,
-    pending: BTreeMap<Ticket, PendingQuestion>,
-    lookups: BTreeMap<Ticket, Lookup>,
+    pending: BTreeMap<RequestId, PendingQuestion>,
+    lookups: BTreeMap<RequestId, Lookup>,
     /// From the tickets of local callers to those of their lookups.
-    callers: BTreeMap<Ticket, Ticket>,
+    callers: BTreeMap<RequestId, RequestId>,
     store: Store,
     /// Saves and removes that wait for their replicas.
     writes: BTreeMap<(Id, Key), Write>,
@@ -325,9 +325,9 @@ impl Chord {
         }
     }
 
-    fn ticket(&mut self) -> Ticket {
+    fn request_id(&mut self) -> RequestId {
         self.last_ticket = self.last_ticket.wrapping_add(1);
-        Ticket(self.last_ticket)
+        RequestId(self.last_ticket)
     }
 
     fn send(&self, to: &Peer, body: Body, out: &mut Outbox<Self>) {
@@ -337,25 +337,25 @@ impl Chord {
 
     /// Asks another node. `on_answer` or `on_no_answer` handles the result.
     fn ask(&mut self, peer: &Peer, question: Question, purpose: Purpose, out: &mut Outbox<Self>) {
-        let ticket = self.await_answer(peer, purpose, out);
-        self.send(peer, Body::Question { ticket, question }, out);
+        let request_id = self.await_answer(peer, purpose, out);
+        self.send(peer, Body::Question { request_id, question }, out);
     }
 
     /// Registers a question and arms its timeout.
-    fn await_answer(&mut self, peer: &Peer, purpose: Purpose, out: &mut Outbox<Self>) -> Ticket {
-        let ticket = self.ticket();
+    fn await_answer(&mut self, peer: &Peer, purpose: Purpose, out: &mut Outbox<Self>) -> RequestId {
+        let request_id = self.request_id();
         self.pending
-            .insert(ticket, PendingQuestion { peer: peer.clone(), purpose, since: self.now });
-        out.arm(Timer::Patience(ticket), self.patience());
-        ticket
+            .insert(request_id, PendingQuestion { peer: peer.clone(), purpose, since: self.now });
+        out.arm(Timer::Patience(request_id), self.patience());
+        request_id
     }
 
-    fn answer(&self, to: &Peer, ticket: Ticket, answer: Answer, out: &mut Outbox<Self>) {
-        self.send(to, Body::Answer { ticket, answer }, out);
+    fn answer(&self, to: &Peer, request_id: RequestId, answer: Answer, out: &mut Outbox<Self>) {
+        self.send(to, Body::Answer { request_id, answer }, out);
     }
 
     fn emit(event: Event, out: &mut Outbox<Self>) {
-        out.notify(Notice::Event(event));
+        out.notify(Notification::Event(event));
     }
 
     fn describe(&self) -> Description {
@@ -376,10 +376,14 @@ impl Chord {
         }
         self.mark_alive(&from, out);
         match body {
-            Body::Question { ticket, question } => self.on_question(&from, ticket, question, out),
-            Body::Answer { ticket, answer } => self.on_answer(&from, ticket, answer, out),
+            Body::Question { request_id, question } => {
+                self.on_question(&from, request_id, question, out)
+            }
+            Body::Answer { request_id, answer } => self.on_answer(&from, request_id, answer, out),
             Body::Route(route) => self.on_route(route, out),
-            Body::Routed { ticket, outcome, path } => self.on_routed(ticket, outcome, path, out),
+            Body::Routed { request_id, outcome, path } => {
+                self.on_routed(request_id, outcome, path, out)
+            }
             Body::Count(count) => self.on_member_count(count, out),
         }
     }
@@ -387,7 +391,7 @@ impl Chord {
     fn on_question(
         &mut self,
         from: &Peer,
-        ticket: Ticket,
+        request_id: RequestId,
         question: Question,
         out: &mut Outbox<Self>,
     ) {
@@ -419,25 +423,31 @@ impl Chord {
             }
             Question::Reconcile(page) => self.on_reconcile(from, &page),
             Question::Perform { write, operation } => {
-                let caller = keeping::Caller::Peer(from.clone(), ticket);
+                let caller = keeping::Caller::Peer(from.clone(), request_id);
                 return self.serve(caller, write, operation, out);
             }
         };
-        self.answer(from, ticket, answer, out);
+        self.answer(from, request_id, answer, out);
     }
 
-    fn on_answer(&mut self, from: &Peer, ticket: Ticket, answer: Answer, out: &mut Outbox<Self>) {
+    fn on_answer(
+        &mut self,
+        from: &Peer,
+        request_id: RequestId,
+        answer: Answer,
+        out: &mut Outbox<Self>,
+    ) {
         let fits =
             |asked: &PendingQuestion| asked.peer == *from && self.is_valid_answer(asked, &answer);
-        if !self.pending.get(&ticket).is_some_and(fits) {
+        if !self.pending.get(&request_id).is_some_and(fits) {
             // Late, repeated, or of the wrong kind. The timeout treats the last as unanswered.
             self.on_late_answer(&answer);
             return self.totals.ignored += 1;
         }
-        let Some(PendingQuestion { purpose, since, .. }) = self.pending.remove(&ticket) else {
+        let Some(PendingQuestion { purpose, since, .. }) = self.pending.remove(&request_id) else {
             return;
         };
-        out.disarm(Timer::Patience(ticket));
+        out.disarm(Timer::Patience(request_id));
         match (purpose, answer) {
             (Purpose::Lookup(lookup), Answer::Stepped(next)) => {
                 self.on_stepped(lookup, from, self.now.saturating_sub(since), next, out);
@@ -466,9 +476,9 @@ impl Chord {
     fn is_valid_answer(&self, asked: &PendingQuestion, answer: &Answer) -> bool {
         match (&asked.purpose, answer) {
             (Purpose::Lookup(_), Answer::Stepped(_)) => true,
-            (Purpose::Lookup(ticket), Answer::Performed(_)) => self
+            (Purpose::Lookup(request_id), Answer::Performed(_)) => self
                 .lookups
-                .get(ticket)
+                .get(request_id)
                 .is_some_and(|lookup| matches!(lookup.goal, Goal::Perform(..))),
             (Purpose::Copy(..), answer) => matches!(answer, Answer::Kept(_)),
             (Purpose::Repair(_), answer) => {
@@ -509,11 +519,11 @@ impl Chord {
     }
 
     /// The question timed out, or the link to the node broke.
-    fn on_no_answer(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
-        let Some(PendingQuestion { peer, purpose, .. }) = self.pending.remove(&ticket) else {
+    fn on_no_answer(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
+        let Some(PendingQuestion { peer, purpose, .. }) = self.pending.remove(&request_id) else {
             return;
         };
-        out.disarm(Timer::Patience(ticket));
+        out.disarm(Timer::Patience(request_id));
         match purpose {
             Purpose::Lookup(lookup) => self.on_lookup_timeout(lookup, &peer, out),
             Purpose::Repair(kind) => self.abandon(&peer, kind, out),
@@ -529,10 +539,10 @@ impl Chord {
 
     fn on_request(&mut self, request: Request, out: &mut Outbox<Self>) {
         match request {
-            Request::Perform(ticket, operation, mode, budget) => {
-                self.on_perform(ticket, operation, mode, budget, out);
+            Request::Perform(request_id, operation, mode, budget) => {
+                self.on_perform(request_id, operation, mode, budget, out);
             }
-            Request::Forget(ticket) => self.forget(ticket, out),
+            Request::Forget(request_id) => self.forget(request_id, out),
             Request::Meet(peers) => self.set_contacts(peers),
             Request::Mistaken(peer) => self.on_mistaken(&peer, out),
             Request::Leave => self.leave(out),
@@ -569,7 +579,7 @@ impl Protocol for Chord {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Notice;
+    type Notification = Notification;
     type Record = Record;
     type View = View;
 
@@ -580,8 +590,8 @@ impl Protocol for Chord {
             Input::Start | Input::Timeout(Timer::Stabilise) => self.tick(out),
             Input::Message(_, message) => self.on_message(message, out),
             Input::Unreachable(node) => self.on_unreachable(node.into(), out),
-            Input::Timeout(Timer::Patience(ticket)) => self.on_timeout(ticket, out),
-            Input::Timeout(Timer::Budget(ticket)) => self.expire(ticket, out),
+            Input::Timeout(Timer::Patience(request_id)) => self.on_timeout(request_id, out),
+            Input::Timeout(Timer::Budget(request_id)) => self.expire(request_id, out),
             Input::Timeout(Timer::Again(lookup)) => self.start_attempt(lookup, out),
             Input::Request(request) => self.on_request(request, out),
         }

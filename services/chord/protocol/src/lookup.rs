@@ -8,12 +8,12 @@
 
 use std::time::Duration;
 
-use protocol::{Outbox, Ticket, Trace};
+use protocol::{Outbox, RequestId, Trace};
 
 use crate::keeping::Caller;
 use crate::{AVOID_LIMIT, HOPS_LIMIT};
 use crate::{
-    Action, Body, Chord, Decline, Hop, Id, Interval, Mode, Notice, Operation, Outcome, Peer,
+    Action, Body, Chord, Decline, Hop, Id, Interval, Mode, Notification, Operation, Outcome, Peer,
     Performed, Purpose, Question, Reason, Refusal, Route, Timer, WriteId,
 };
 
@@ -30,7 +30,7 @@ pub(crate) struct Lookup {
     mode: Mode,
     path: Vec<Hop>,
     /// The ticket of the timeout of a recursive lookup.
-    expected: Option<Ticket>,
+    expected: Option<RequestId>,
     avoid: Vec<Id>,
     began: Duration,
     tries: u32,
@@ -42,7 +42,7 @@ pub(crate) struct Lookup {
 #[derive(Clone, Debug)]
 pub(crate) enum Goal {
     /// Carries out the operation of the local caller with this ticket.
-    Perform(Ticket, Operation),
+    Perform(RequestId, Operation),
     /// Finds the successor, to join the ring.
     Join,
     /// Finds a successor in a separate ring.
@@ -55,7 +55,7 @@ pub(crate) enum Goal {
 impl Chord {
     pub(crate) fn on_perform(
         &mut self,
-        caller: Ticket,
+        caller: RequestId,
         operation: Operation,
         mode: Mode,
         budget: Duration,
@@ -70,13 +70,13 @@ impl Chord {
         };
         if let Some(refusal) = refusal {
             self.totals.refused += 1;
-            return out.notify(Notice::Performed(caller, Err(refusal)));
+            return out.notify(Notification::Performed(caller, Err(refusal)));
         }
         let place = operation.id;
-        let ticket = self.begin(place, Goal::Perform(caller, operation), None, mode);
-        self.callers.insert(caller, ticket);
+        let request_id = self.begin(place, Goal::Perform(caller, operation), None, mode);
+        self.callers.insert(caller, request_id);
         out.arm(Timer::Budget(caller), budget);
-        self.start_attempt(ticket, out);
+        self.start_attempt(request_id, out);
     }
 
     pub(crate) fn look_up_through(
@@ -86,18 +86,18 @@ impl Chord {
         goal: Goal,
         out: &mut Outbox<Self>,
     ) {
-        let ticket = self.begin(place, goal, Some(other.clone()), Mode::Iterative);
-        self.start_attempt(ticket, out);
+        let request_id = self.begin(place, goal, Some(other.clone()), Mode::Iterative);
+        self.start_attempt(request_id, out);
     }
 
     /// Looks up the owner of a key for which this node is not responsible.
     pub(crate) fn find_owner(&mut self, place: Id, out: &mut Outbox<Self>) {
-        let ticket = self.begin(place, Goal::Misplaced, None, Mode::Iterative);
-        self.start_attempt(ticket, out);
+        let request_id = self.begin(place, Goal::Misplaced, None, Mode::Iterative);
+        self.start_attempt(request_id, out);
     }
 
-    fn begin(&mut self, place: Id, goal: Goal, through: Option<Peer>, mode: Mode) -> Ticket {
-        let ticket = self.ticket();
+    fn begin(&mut self, place: Id, goal: Goal, through: Option<Peer>, mode: Mode) -> RequestId {
+        let request_id = self.request_id();
         let lookup = Lookup {
             place,
             goal,
@@ -111,13 +111,13 @@ impl Chord {
             unresolved: 0,
             reason: Refusal::Unready,
         };
-        self.lookups.insert(ticket, lookup);
-        ticket
+        self.lookups.insert(request_id, lookup);
+        request_id
     }
 
-    pub(crate) fn start_attempt(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
+    pub(crate) fn start_attempt(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         let me = self.config.me.clone();
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         lookup.path = vec![Hop { peer: me, reason: Reason::Entry, took: None, answered: true }];
         lookup.avoid.clear();
         match (&lookup.goal, &lookup.through) {
@@ -130,7 +130,7 @@ impl Chord {
             Some(other) => Some((other, Reason::Entry)),
             None => self.next_hop(place, &avoid),
         };
-        self.advance(ticket, next, out);
+        self.advance(request_id, next, out);
     }
 
     /// The next node towards an id, from this node's own tables (the paper's
@@ -167,17 +167,22 @@ impl Chord {
         Some((peer.clone(), reason))
     }
 
-    fn advance(&mut self, ticket: Ticket, next: Option<(Peer, Reason)>, out: &mut Outbox<Self>) {
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+    fn advance(
+        &mut self,
+        request_id: RequestId,
+        next: Option<(Peer, Reason)>,
+        out: &mut Outbox<Self>,
+    ) {
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let Some((peer, reason)) = next.filter(|_| lookup.path.len() < HOPS_LIMIT) else {
-            return self.retry_later(ticket, out);
+            return self.retry_later(request_id, out);
         };
         let first = lookup.path.len() == 1;
         if reason == Reason::Responsible {
-            return self.ask_responsible(ticket, &peer, reason, out);
+            return self.ask_responsible(request_id, &peer, reason, out);
         }
         if peer == self.config.me || lookup.avoid.contains(&peer.id) {
-            return self.retry_later(ticket, out);
+            return self.retry_later(request_id, out);
         }
         lookup.path.push(Hop { peer: peer.clone(), reason, took: None, answered: false });
         match (&lookup.goal, lookup.mode) {
@@ -188,46 +193,51 @@ impl Chord {
                     hop.answered = true;
                 }
                 // The question only arms a timeout: the result arrives as `Body::Routed`.
-                let expected = self.await_answer(&peer, Purpose::Lookup(ticket), out);
-                if let Some(lookup) = self.lookups.get_mut(&ticket) {
+                let expected = self.await_answer(&peer, Purpose::Lookup(request_id), out);
+                if let Some(lookup) = self.lookups.get_mut(&request_id) {
                     lookup.expected = Some(expected);
                 }
                 let origin = self.config.me.clone();
-                let route = Route { origin, ticket, operation, last: false, path };
+                let route = Route { origin, request_id, operation, last: false, path };
                 self.send(&peer, Body::Route(route), out);
             }
             (_, Mode::Iterative | Mode::Recursive) => {
                 let question = lookup.step();
-                self.ask(&peer, question, Purpose::Lookup(ticket), out);
+                self.ask(&peer, question, Purpose::Lookup(request_id), out);
             }
         }
     }
 
     fn ask_responsible(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         peer: &Peer,
         reason: Reason,
         out: &mut Outbox<Self>,
     ) {
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let operation = match &lookup.goal {
             Goal::Perform(_, operation) => operation.clone(),
             Goal::Join | Goal::StrongStabilise | Goal::Finger(_) | Goal::Misplaced => {
-                return self.finish_internal(ticket, Some(peer.clone()), out);
+                return self.finish_internal(request_id, Some(peer.clone()), out);
             }
         };
-        let write = WriteId { origin: self.config.me.id, ticket };
+        let write = WriteId { origin: self.config.me.id, request_id };
         if *peer == self.config.me {
-            return self.serve(Caller::Own(ticket), write, operation, out);
+            return self.serve(Caller::Own(request_id), write, operation, out);
         }
         lookup.path.push(Hop { peer: peer.clone(), reason, took: None, answered: false });
         lookup.unresolved += u32::from(operation.is_write());
-        self.ask(peer, Question::Perform { write, operation }, Purpose::Lookup(ticket), out);
+        self.ask(peer, Question::Perform { write, operation }, Purpose::Lookup(request_id), out);
     }
 
-    fn finish_internal(&mut self, ticket: Ticket, found: Option<Peer>, out: &mut Outbox<Self>) {
-        let Some(lookup) = self.lookups.remove(&ticket) else { return };
+    fn finish_internal(
+        &mut self,
+        request_id: RequestId,
+        found: Option<Peer>,
+        out: &mut Outbox<Self>,
+    ) {
+        let Some(lookup) = self.lookups.remove(&request_id) else { return };
         let other = found.as_ref().filter(|peer| **peer != self.config.me);
         match lookup.goal {
             Goal::Join => self.on_located(other, out),
@@ -244,13 +254,13 @@ impl Chord {
 
     pub(crate) fn on_stepped(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         from: &Peer,
         took: Duration,
         next: Option<(Peer, Reason)>,
         out: &mut Outbox<Self>,
     ) {
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let Some(hop) = lookup.path.iter_mut().rev().find(|hop| hop.peer == *from) else { return };
         hop.took = Some(took);
         hop.answered = true;
@@ -258,37 +268,37 @@ impl Chord {
             if let Goal::Join = lookup.goal {
                 self.on_rival(from.id);
             }
-            return self.reroute(ticket, from, out);
+            return self.reroute(request_id, from, out);
         };
         // Every hop must be closer to the id, so that the lookup ends.
         let left = |peer: &Peer| self.circle.distance(peer.id, lookup.place);
         if reason != Reason::Responsible && left(from) <= left(&peer) {
-            return self.reroute(ticket, from, out);
+            return self.reroute(request_id, from, out);
         }
-        self.advance(ticket, Some((peer, reason)), out);
+        self.advance(request_id, Some((peer, reason)), out);
     }
 
     pub(crate) fn on_lookup_timeout(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         peer: &Peer,
         out: &mut Outbox<Self>,
     ) {
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         if lookup.mode == Mode::Recursive && lookup.path.len() == 2 {
             // The forwarded lookup was lost somewhere on its path.
             lookup.mode = Mode::Iterative;
-            return self.start_attempt(ticket, out);
+            return self.start_attempt(request_id, out);
         }
-        self.reroute(ticket, peer, out);
+        self.reroute(request_id, peer, out);
     }
 
     /// Excludes a node, and asks the last one that answered for another route.
-    fn reroute(&mut self, ticket: Ticket, peer: &Peer, out: &mut Outbox<Self>) {
+    fn reroute(&mut self, request_id: RequestId, peer: &Peer, out: &mut Outbox<Self>) {
         let me = self.config.me.clone();
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         if lookup.avoid.len() == AVOID_LIMIT || lookup.path.len() == HOPS_LIMIT {
-            return self.retry_later(ticket, out);
+            return self.retry_later(request_id, out);
         }
         lookup.avoid.push(peer.id);
         let trusted = |hop: &&Hop| {
@@ -297,13 +307,13 @@ impl Chord {
         let last = lookup.path.iter().rev().find(trusted).map(|hop| hop.peer.clone());
         let (place, question) = (lookup.place, lookup.step());
         match last {
-            Some(last) if last != me => self.ask(&last, question, Purpose::Lookup(ticket), out),
+            Some(last) if last != me => self.ask(&last, question, Purpose::Lookup(request_id), out),
             // A lookup through another node cannot start at this one.
-            _ if lookup.through.is_some() => self.retry_later(ticket, out),
+            _ if lookup.through.is_some() => self.retry_later(request_id, out),
             _ => {
                 let avoid = lookup.avoid.clone();
                 let next = self.next_hop(place, &avoid);
-                self.advance(ticket, next, out);
+                self.advance(request_id, next, out);
             }
         }
     }
@@ -311,30 +321,30 @@ impl Chord {
     /// Schedules the next attempt for a local caller. Lookups for the node itself end here, because
     /// maintenance repeats them. A leaving node does not retry either, because its callers can ask
     /// another node.
-    pub(crate) fn retry_later(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
+    pub(crate) fn retry_later(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         let leaving = self.is_leaving();
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         if !matches!(lookup.goal, Goal::Perform(..)) {
-            return self.finish_internal(ticket, None, out);
+            return self.finish_internal(request_id, None, out);
         }
         if leaving {
             let reason = lookup.reason;
-            return self.refuse(ticket, reason, out);
+            return self.refuse(request_id, reason, out);
         }
         let pause = LEAST_PAUSE * (1 << lookup.tries.min(16));
         lookup.tries += 1;
         lookup.mode = Mode::Iterative;
-        out.arm(Timer::Again(ticket), pause.min(MOST_PAUSE));
+        out.arm(Timer::Again(request_id), pause.min(MOST_PAUSE));
     }
 
     pub(crate) fn on_performed(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         took: Duration,
         outcome: Outcome,
         out: &mut Outbox<Self>,
     ) {
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         if let Some(hop) = lookup.path.last_mut()
             && !hop.answered
         {
@@ -342,17 +352,17 @@ impl Chord {
             hop.took = Some(took);
             lookup.unresolved = lookup.unresolved.saturating_sub(1);
         }
-        self.on_outcome(ticket, outcome, out);
+        self.on_outcome(request_id, outcome, out);
     }
 
     pub(crate) fn on_routed(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         outcome: Outcome,
         path: Vec<Hop>,
         out: &mut Outbox<Self>,
     ) {
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let current = lookup.expected.take();
         let late = current.is_none_or(|expected| !self.pending.contains_key(&expected));
         // After the timeout, only a result that was carried out counts.
@@ -367,12 +377,17 @@ impl Chord {
             self.pending.remove(&expected);
             out.disarm(Timer::Patience(expected));
         }
-        self.on_outcome(ticket, outcome, out);
+        self.on_outcome(request_id, outcome, out);
     }
 
     /// Handles the result of an operation: finishes, follows a redirect, or retries.
-    pub(crate) fn on_outcome(&mut self, ticket: Ticket, outcome: Outcome, out: &mut Outbox<Self>) {
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+    pub(crate) fn on_outcome(
+        &mut self,
+        request_id: RequestId,
+        outcome: Outcome,
+        out: &mut Outbox<Self>,
+    ) {
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         match outcome {
             Outcome::Declined(Decline::NotMine(peer)) => {
                 let by = lookup.path.last().map_or(lookup.place, |hop| hop.peer.id);
@@ -385,66 +400,70 @@ impl Chord {
                     && !lookup.avoid.contains(&peer.id)
                     && lookup.path.len() < HOPS_LIMIT
                 {
-                    return self.ask_responsible(ticket, &peer, Reason::Redirected, out);
+                    return self.ask_responsible(request_id, &peer, Reason::Redirected, out);
                 }
-                self.retry_later(ticket, out);
+                self.retry_later(request_id, out);
             }
             Outcome::Declined(Decline::Unready) => {
                 lookup.reason = Refusal::Unready;
-                self.retry_later(ticket, out);
+                self.retry_later(request_id, out);
             }
-            Outcome::Declined(Decline::Busy) => self.refuse(ticket, Refusal::Busy, out),
-            Outcome::Declined(Decline::Full) => self.refuse(ticket, Refusal::Full, out),
+            Outcome::Declined(Decline::Busy) => self.refuse(request_id, Refusal::Busy, out),
+            Outcome::Declined(Decline::Full) => self.refuse(request_id, Refusal::Full, out),
             Outcome::Located
             | Outcome::Found(_)
             | Outcome::Missing
             | Outcome::Saved
             | Outcome::Exists
             | Outcome::Removed
-            | Outcome::Listed(_) => self.finish(ticket, outcome, out),
+            | Outcome::Listed(_) => self.finish(request_id, outcome, out),
         }
     }
 
-    fn finish(&mut self, ticket: Ticket, outcome: Outcome, out: &mut Outbox<Self>) {
-        let Some((caller, lookup)) = self.end(ticket, out) else { return };
+    fn finish(&mut self, request_id: RequestId, outcome: Outcome, out: &mut Outbox<Self>) {
+        let Some((caller, lookup)) = self.end(request_id, out) else { return };
         let by = lookup.path.last().map_or(&self.config.me, |hop| &hop.peer).clone();
         self.totals.performed += 1;
         self.totals.hops += lookup.path.len() as u64 - 1;
         self.totals.took += self.now.saturating_sub(lookup.began);
         let performed = Performed { outcome, by, path: lookup.path };
-        out.notify(Notice::Performed(caller, Ok(performed)));
+        out.notify(Notification::Performed(caller, Ok(performed)));
         self.hand_over(out);
     }
 
-    fn refuse(&mut self, ticket: Ticket, refusal: Refusal, out: &mut Outbox<Self>) {
-        let Some((caller, lookup)) = self.end(ticket, out) else { return };
+    fn refuse(&mut self, request_id: RequestId, refusal: Refusal, out: &mut Outbox<Self>) {
+        let Some((caller, lookup)) = self.end(request_id, out) else { return };
         self.totals.refused += 1;
         let refusal = if lookup.unresolved == 0 { refusal } else { Refusal::Unknown };
-        out.notify(Notice::Performed(caller, Err(refusal)));
+        out.notify(Notification::Performed(caller, Err(refusal)));
         self.hand_over(out);
     }
 
-    fn end(&mut self, ticket: Ticket, out: &mut Outbox<Self>) -> Option<(Ticket, Lookup)> {
-        let lookup = self.lookups.remove(&ticket)?;
+    fn end(
+        &mut self,
+        request_id: RequestId,
+        out: &mut Outbox<Self>,
+    ) -> Option<(RequestId, Lookup)> {
+        let lookup = self.lookups.remove(&request_id)?;
         let Goal::Perform(caller, _) = lookup.goal else { return None };
         self.callers.remove(&caller);
         out.disarm(Timer::Budget(caller));
-        out.disarm(Timer::Again(ticket));
+        out.disarm(Timer::Again(request_id));
         Some((caller, lookup))
     }
 
-    pub(crate) fn expire(&mut self, caller: Ticket, out: &mut Outbox<Self>) {
-        let Some(ticket) = self.callers.get(&caller).copied() else { return };
-        let (own, member) = (self.has_pending_write(ticket), self.is_member());
-        let Some(lookup) = self.lookups.get_mut(&ticket) else { return };
+    pub(crate) fn expire(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
+        let Some(request_id) = self.callers.get(&caller).copied() else { return };
+        let (own, member) = (self.has_pending_write(request_id), self.is_member());
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         lookup.unresolved += u32::from(own);
         let refusal = if member { lookup.reason } else { Refusal::Unready };
-        self.refuse(ticket, refusal, out);
+        self.refuse(request_id, refusal, out);
     }
 
-    pub(crate) fn forget(&mut self, caller: Ticket, out: &mut Outbox<Self>) {
-        if let Some(ticket) = self.callers.get(&caller).copied() {
-            self.end(ticket, out);
+    pub(crate) fn forget(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
+        if let Some(request_id) = self.callers.get(&caller).copied() {
+            self.end(request_id, out);
             self.hand_over(out);
         }
     }
@@ -464,8 +483,8 @@ impl Chord {
                 self.send(&peer, Body::Route(Route { path, last, ..route }), out);
             }
             Some(_) | None => {
-                let write = WriteId { origin: route.origin.id, ticket: route.ticket };
-                let caller = Caller::Route(route.origin, route.ticket, route.path);
+                let write = WriteId { origin: route.origin.id, request_id: route.request_id };
+                let caller = Caller::Route(route.origin, route.request_id, route.path);
                 self.serve(caller, write, route.operation, out);
             }
         }

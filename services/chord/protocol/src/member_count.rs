@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use protocol::{Outbox, Ticket};
+use protocol::{Outbox, RequestId};
 use rand::Rng as _;
 
 use crate::{Body, Chord, Event, MemberCount};
@@ -22,7 +22,7 @@ pub(crate) struct State {
     /// Whether the last count that this node began returned to it.
     pub(crate) on_ring: Option<bool>,
     due: Option<Duration>,
-    begun: Option<Ticket>,
+    begun: Option<RequestId>,
 }
 
 impl Chord {
@@ -39,10 +39,13 @@ impl Chord {
             // The previous count was lost.
             self.member_count.on_ring = Some(false);
         }
-        let ticket = self.ticket();
-        self.member_count.begun = Some(ticket);
+        let request_id = self.request_id();
+        self.member_count.begun = Some(request_id);
         let origin = self.config.me.clone();
-        self.forward_count(MemberCount { origin, ticket, nodes: 0, walked: 0, total: None }, out);
+        self.forward_count(
+            MemberCount { origin, request_id, nodes: 0, walked: 0, total: None },
+            out,
+        );
     }
 
     fn postpone_count(&mut self) -> Duration {
@@ -89,7 +92,7 @@ impl Chord {
     }
 
     fn on_count_returned(&mut self, count: MemberCount, out: &mut Outbox<Self>) {
-        if self.member_count.begun != Some(count.ticket) {
+        if self.member_count.begun != Some(count.request_id) {
             return;
         }
         if count.total.is_some() {

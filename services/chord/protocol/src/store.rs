@@ -83,7 +83,7 @@ impl StoredItem {
 /// FNV-1a with the finaliser of SplitMix64: the same on all nodes and in all versions. The stamp is
 /// unique, so the value need not be hashed.
 fn hash(id: Id, key: &[u8], stamp: Stamp) -> u64 {
-    let numbers = [id.0, stamp.version, stamp.write.origin.0, stamp.write.ticket.0];
+    let numbers = [id.0, stamp.version, stamp.write.origin.0, stamp.write.request_id.0];
     let bytes = numbers.iter().flat_map(|number| number.to_le_bytes()).chain(key.iter().copied());
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in bytes {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use protocol::{Outbox, Ticket};
+use protocol::{Outbox, RequestId};
 
 use crate::{Chord, Event, Id, Peer, Purpose, Question};
 
@@ -119,24 +119,24 @@ impl Chord {
         self.synced.clear();
     }
 
-    pub(crate) fn on_timeout(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
-        let Some(asked) = self.pending.get(&ticket) else { return };
+    pub(crate) fn on_timeout(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
+        let Some(asked) = self.pending.get(&request_id) else { return };
         let (peer, asked_at) = (asked.peer.clone(), asked.since);
-        self.on_no_answer(ticket, out);
+        self.on_no_answer(request_id, out);
         self.count_timeout(&peer, asked_at, out);
     }
 
     /// The link to a node broke, so all pending questions to it have failed.
     pub(crate) fn on_unreachable(&mut self, id: Id, out: &mut Outbox<Self>) {
         let lost = |asked: &crate::PendingQuestion| asked.peer.id == id;
-        let tickets = self.pending.iter().filter(|(_, asked)| lost(asked));
-        let tickets = tickets.map(|(ticket, _)| *ticket).collect::<Vec<_>>();
+        let request_ids = self.pending.iter().filter(|(_, asked)| lost(asked));
+        let request_ids = request_ids.map(|(request_id, _)| *request_id).collect::<Vec<_>>();
         let known = self.known_peer(id).or_else(|| {
-            let asked = self.pending.get(tickets.first()?)?;
+            let asked = self.pending.get(request_ids.first()?)?;
             Some(asked.peer.clone())
         });
-        for ticket in tickets {
-            self.on_no_answer(ticket, out);
+        for request_id in request_ids {
+            self.on_no_answer(request_id, out);
         }
         if let Some(peer) = known {
             self.count_timeout(&peer, self.now, out);
@@ -193,8 +193,8 @@ impl Chord {
             self.mark_as_left(peer, &[], out);
         }
         let asked = self.pending.iter().filter(|(_, asked)| asked.peer == *peer);
-        for ticket in asked.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            self.on_no_answer(ticket, out);
+        for request_id in asked.map(|(request_id, _)| *request_id).collect::<Vec<_>>() {
+            self.on_no_answer(request_id, out);
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::{NodeId, Ticket, Trace};
+use protocol::{NodeId, RequestId, Trace};
 use serde::{Deserialize, Serialize};
 
 use crate::{Id, Interval};
@@ -44,12 +44,12 @@ pub struct WriteId {
     /// The node that received the request from the caller.
     pub origin: Id,
     /// The ticket of that node.
-    pub ticket: Ticket,
+    pub request_id: RequestId,
 }
 
 impl Debug for WriteId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "n{}{:?}", self.origin, self.ticket)
+        write!(f, "n{}{:?}", self.origin, self.request_id)
     }
 }
 
@@ -437,14 +437,14 @@ pub enum Body {
     /// A question.
     Question {
         /// Identifies it.
-        ticket: Ticket,
+        request_id: RequestId,
         /// What the sender wants.
         question: Question,
     },
     /// An answer.
     Answer {
         /// The ticket of the question.
-        ticket: Ticket,
+        request_id: RequestId,
         /// What it says.
         answer: Answer,
     },
@@ -453,7 +453,7 @@ pub enum Body {
     /// The result of a recursive lookup, for the node that began it.
     Routed {
         /// The ticket of that node.
-        ticket: Ticket,
+        request_id: RequestId,
         /// The result.
         outcome: Outcome,
         /// The nodes on the path.
@@ -467,11 +467,13 @@ pub enum Body {
 impl Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Question { ticket, question } => write!(f, "Question({ticket:?}, {question:?})"),
-            Self::Answer { ticket, answer } => write!(f, "Answer({ticket:?}, {answer:?})"),
+            Self::Question { request_id, question } => {
+                write!(f, "Question({request_id:?}, {question:?})")
+            }
+            Self::Answer { request_id, answer } => write!(f, "Answer({request_id:?}, {answer:?})"),
             Self::Route(route) => write!(f, "Route({route:?})"),
-            Self::Routed { ticket, outcome, path } => {
-                write!(f, "Routed({ticket:?}, {outcome:?}, {path:?})")
+            Self::Routed { request_id, outcome, path } => {
+                write!(f, "Routed({request_id:?}, {outcome:?}, {path:?})")
             }
             Self::Count(count) => write!(f, "Count({count:?})"),
         }
@@ -484,7 +486,7 @@ pub struct Route {
     /// The node that began it, and waits for [`Body::Routed`].
     pub origin: Peer,
     /// The ticket of that node.
-    pub ticket: Ticket,
+    pub request_id: RequestId,
     /// The operation for the responsible node.
     pub operation: Operation,
     /// Whether the previous node considers the receiver responsible.
@@ -500,7 +502,7 @@ pub struct MemberCount {
     /// The node that began it.
     pub origin: Peer,
     /// The ticket of that node.
-    pub ticket: Ticket,
+    pub request_id: RequestId,
     /// Nodes counted so far.
     pub nodes: u64,
     /// Distance covered so far; the whole circle is 2^m.
@@ -509,13 +511,13 @@ pub struct MemberCount {
     pub total: Option<u64>,
 }
 
-/// A request from a local caller. Callers choose the tickets.
+/// A request from a local caller. PendingRequests choose the tickets.
 #[derive(Clone, Debug)]
 pub enum Request {
     /// Carries out an operation on the ring within this time.
-    Perform(Ticket, Operation, Mode, Duration),
+    Perform(RequestId, Operation, Mode, Duration),
     /// Cancels the request with this ticket.
-    Forget(Ticket),
+    Forget(RequestId),
     /// Adds contacts: nodes that may belong to this ring or to a part that was cut off.
     Meet(Vec<Peer>),
     /// The address of this peer belongs to another node.
@@ -526,9 +528,9 @@ pub enum Request {
 
 /// A notice to local callers.
 #[derive(Clone, Debug)]
-pub enum Notice {
+pub enum Notification {
     /// The result of [`Request::Perform`].
-    Performed(Ticket, Result<Performed, Refusal>),
+    Performed(RequestId, Result<Performed, Refusal>),
     /// The node has become a member.
     Joined(Joined),
     /// The node has left and handed over its keys. Follows [`Request::Leave`] once.
@@ -599,11 +601,11 @@ pub enum Timer {
     /// Starts a round of maintenance.
     Stabilise,
     /// The question with this ticket timed out.
-    Patience(Ticket),
+    Patience(RequestId),
     /// The request with this ticket timed out.
-    Budget(Ticket),
+    Budget(RequestId),
     /// Retries this lookup.
-    Again(Ticket),
+    Again(RequestId),
 }
 
 /// Nothing is persisted: replicas make keys durable.

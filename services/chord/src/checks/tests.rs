@@ -77,7 +77,7 @@ fn stable_ring_of_any_size_passes() {
     for (ids, bits) in short.chain([(&longest[..], 64)]) {
         let (mut stage, _) = rested(ids, bits);
         for id in ["one-ring", "one-owner", "counted", "own-places"] {
-            stage.assert_holds(&format!("chord/{id}"));
+            stage.assert_passed(&format!("chord/{id}"));
         }
     }
 }
@@ -93,7 +93,7 @@ fn disagreement_in_a_stable_ring_is_a_violation() {
         let (mut stage, mut ring) = rested(&IDS, 5);
         view(&mut ring, id)[field] = value;
         rest(&mut stage, &mut ring);
-        stage.assert_broken(&format!("chord/{guarantee}"), &[evidence]);
+        stage.assert_failed(&format!("chord/{guarantee}"), &[evidence]);
     }
 }
 
@@ -106,7 +106,7 @@ fn wrong_interval_is_reported_at_once() {
         let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS, 5));
         view(&mut ring, 24)[field] = value;
         show(&mut stage, &mut ring);
-        stage.assert_broken("chord/own-places", &[evidence]);
+        stage.assert_failed("chord/own-places", &[evidence]);
     }
 }
 
@@ -117,11 +117,11 @@ fn changing_ring_is_not_judged() {
     show(&mut stage, &mut ring);
     stage.pass(50_000);
     show(&mut stage, &mut ring);
-    stage.assert_unjudged("chord/one-ring");
+    stage.assert_inconclusive("chord/one-ring");
     // A change of the wall clock does not count.
     stage.at += 3_600_000;
     stage.checker.tick(stage.at);
-    stage.assert_unjudged("chord/one-ring");
+    stage.assert_inconclusive("chord/one-ring");
 }
 
 #[test]
@@ -133,9 +133,9 @@ fn unready_node_is_allowed_while_keys_arrive() {
         show(&mut stage, &mut ring);
         stage.pass(8_000);
     }
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
     rest(&mut stage, &mut ring);
-    stage.assert_broken("chord/one-owner", &["25 does not serve its keys"]);
+    stage.assert_failed("chord/one-owner", &["25 does not serve its keys"]);
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn suspended_member_prevents_a_verdict() {
         rest(&mut stage, &mut ring);
         stage.see(&stopped);
     }
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn crash_and_repair_are_no_violation() {
     view(&mut mended, 24)["lost"] = peers(&[25]);
     rest(&mut stage, &mut mended);
     assert!(checked < stage.guarantee("chord/one-ring").checked, "it is judged without the dead");
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
 }
 
 #[test]
@@ -182,11 +182,11 @@ fn ring_is_not_judged_while_a_node_joins_or_leaves() {
         (shown["phase"], shown["ready"]) = (phase.into(), json!(null));
         ring.push(new);
         rest(&mut stage, &mut ring);
-        stage.assert_unjudged("chord/one-owner");
+        stage.assert_inconclusive("chord/one-owner");
         ring.pop();
         stage.checker.forget(stage.at, "chord/31");
         rest(&mut stage, &mut ring);
-        stage.assert_broken("chord/one-owner", &["26 does not serve its keys"]);
+        stage.assert_failed("chord/one-owner", &["26 does not serve its keys"]);
     }
 }
 
@@ -199,11 +199,11 @@ fn partitioned_rings_are_no_violation() {
     for _ in 0..5 {
         rest(&mut stage, &mut left);
     }
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
     // If no node is suspected, there must be one ring.
     view(&mut left, 24)["lost"] = json!([]);
     rest(&mut stage, &mut left);
-    stage.assert_broken("chord/one-ring", &["one ring is 25 → 26 → 31"]);
+    stage.assert_failed("chord/one-ring", &["one ring is 25 → 26 → 31"]);
 }
 
 #[test]
@@ -214,6 +214,6 @@ fn ring_with_a_fault_or_an_unobserved_node_is_not_judged() {
         let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS, 5));
         change(&mut ring);
         rest(&mut stage, &mut ring);
-        stage.assert_unjudged("chord/one-ring");
+        stage.assert_inconclusive("chord/one-ring");
     }
 }

@@ -1,10 +1,10 @@
 use chord_protocol::{Circle, Interval, Listing, MemberCount, Route, WriteId};
-use protocol::{Ticket, Trace};
+use protocol::{RequestId, Trace};
 
 use super::*;
 use crate::identity::Identity;
 
-const TICKET: Ticket = Ticket(1);
+const TICKET: RequestId = RequestId(1);
 
 fn ring(bits: u32, identity: Identity) -> Ring {
     Ring { name: "test".into(), circle: Circle::new(bits), identity }
@@ -20,15 +20,15 @@ fn check(body: Body) -> Checked {
 }
 
 fn question(question: Question) -> Checked {
-    check(Body::Question { ticket: TICKET, question })
+    check(Body::Question { request_id: TICKET, question })
 }
 
 fn answer(answer: Answer) -> Checked {
-    check(Body::Answer { ticket: TICKET, answer })
+    check(Body::Answer { request_id: TICKET, answer })
 }
 
 fn stamp(version: u64, origin: u64) -> Stamp {
-    Stamp { version, write: WriteId { origin: Id(origin), ticket: TICKET } }
+    Stamp { version, write: WriteId { origin: Id(origin), request_id: TICKET } }
 }
 
 /// The key A has the id 2 if m is 5.
@@ -39,7 +39,7 @@ fn item(value: usize) -> Item {
 
 fn perform(id: u64, key: &'static str, action: Action) -> Checked {
     let (id, key, trace) = (Id(id), key.into(), Trace::default());
-    let write = WriteId { origin: Id(1), ticket: TICKET };
+    let write = WriteId { origin: Id(1), request_id: TICKET };
     question(Question::Perform { write, operation: Operation { id, key, action, trace } })
 }
 
@@ -67,7 +67,7 @@ fn ids_must_be_on_the_circle() {
 fn ids_must_match_the_address_and_the_key() {
     let sha1 = ring(64, Identity::Sha1);
     let from = Peer { id: sha1.node("a:1").unwrap(), address: "a:1".into() };
-    let body = || Body::Question { ticket: TICKET, question: Question::Describe };
+    let body = || Body::Question { request_id: TICKET, question: Question::Describe };
     let message = |from: &Peer| Message { from: from.clone(), to: peer(1), body: body() };
     assert_eq!(sha1.check(from.node(), &message(&from)), Ok(()));
     assert_eq!(sha1.check(NodeId(3), &message(&from)), Err("it names another sender"));
@@ -119,7 +119,13 @@ fn lengths_are_limited() {
         let (id, key, trace) = (Id(1), Key::default(), Trace::default());
         let operation = Operation { id, key, action: Action::Locate, trace };
         let path = vec![hop; count];
-        check(Body::Route(Route { origin: peer(1), ticket: TICKET, operation, last: false, path }))
+        check(Body::Route(Route {
+            origin: peer(1),
+            request_id: TICKET,
+            operation,
+            last: false,
+            path,
+        }))
     };
     assert_eq!(route(HOPS_LIMIT, Reason::Finger(4)), Ok(()));
     assert_eq!(route(HOPS_LIMIT + 1, Reason::Entry), wrong);
@@ -131,7 +137,13 @@ fn lengths_are_limited() {
 #[test]
 fn counters_are_limited() {
     let count = |nodes, walked, total| {
-        check(Body::Count(MemberCount { origin: peer(1), ticket: TICKET, nodes, walked, total }))
+        check(Body::Count(MemberCount {
+            origin: peer(1),
+            request_id: TICKET,
+            nodes,
+            walked,
+            total,
+        }))
     };
     let wrong = Err("a counter is too large");
     assert_eq!(count(1, 32, Some(1)), Ok(()));

@@ -42,7 +42,7 @@ chassis::settings! {
         /// node's address.
         registry: Option<String> = "",
         /// The address of this node for the others, `host:port`. It also listens there, unless
-        /// CHASSIS_LISTEN is set.
+        /// ENSEMBLE_LISTEN is set.
         address: String = "127.0.0.1:5001",
         /// Without a registry: the nodes through which it joins, `host:port,host:port,…`. A node in
         /// this list starts a ring if no other answers. Other nodes wait. If unset, the node starts

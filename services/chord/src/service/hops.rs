@@ -8,14 +8,14 @@ use std::sync::Arc;
 use chassis::telemetry::{Spans, Telemetry};
 use chord_protocol::{Answer, Body, Id, Message, Outcome, Question};
 use opentelemetry::trace::SpanKind;
-use protocol::Ticket;
+use protocol::RequestId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SpanKey {
     /// A question from this node.
-    Question(Id, Ticket),
+    Question(Id, RequestId),
     /// A forwarded lookup that this node began.
-    Route(Id, Ticket),
+    Route(Id, RequestId),
 }
 
 #[derive(Debug)]
@@ -33,14 +33,14 @@ impl LookupSpans {
     pub(super) fn on_received(&self, message: &mut Message) {
         let asks = message.from.id;
         let (name, key, trace) = match &mut message.body {
-            Body::Question { ticket, question: Question::Step { trace, .. } } => {
-                ("chord step", SpanKey::Question(asks, *ticket), trace)
+            Body::Question { request_id, question: Question::Step { trace, .. } } => {
+                ("chord step", SpanKey::Question(asks, *request_id), trace)
             }
-            Body::Question { ticket, question: Question::Perform { operation, .. } } => {
-                ("chord perform", SpanKey::Question(asks, *ticket), &mut operation.trace)
+            Body::Question { request_id, question: Question::Perform { operation, .. } } => {
+                ("chord perform", SpanKey::Question(asks, *request_id), &mut operation.trace)
             }
             Body::Route(route) => {
-                let key = SpanKey::Route(route.origin.id, route.ticket);
+                let key = SpanKey::Route(route.origin.id, route.request_id);
                 ("chord route", key, &mut route.operation.trace)
             }
             Body::Question { .. } | Body::Answer { .. } | Body::Routed { .. } | Body::Count(_) => {
@@ -60,15 +60,15 @@ impl LookupSpans {
             return;
         }
         let (key, outcome) = match &message.body {
-            Body::Answer { ticket, answer: Answer::Stepped(_) } => {
-                (SpanKey::Question(message.to.id, *ticket), None)
+            Body::Answer { request_id, answer: Answer::Stepped(_) } => {
+                (SpanKey::Question(message.to.id, *request_id), None)
             }
-            Body::Answer { ticket, answer: Answer::Performed(outcome) } => {
-                (SpanKey::Question(message.to.id, *ticket), Some(outcome))
+            Body::Answer { request_id, answer: Answer::Performed(outcome) } => {
+                (SpanKey::Question(message.to.id, *request_id), Some(outcome))
             }
-            Body::Route(route) => (SpanKey::Route(route.origin.id, route.ticket), None),
-            Body::Routed { ticket, outcome, .. } => {
-                (SpanKey::Route(message.to.id, *ticket), Some(outcome))
+            Body::Route(route) => (SpanKey::Route(route.origin.id, route.request_id), None),
+            Body::Routed { request_id, outcome, .. } => {
+                (SpanKey::Route(message.to.id, *request_id), Some(outcome))
             }
             Body::Question { .. } | Body::Answer { .. } | Body::Count(_) => return,
         };

@@ -43,7 +43,7 @@ impl Service {
         let left = time_left(metadata).unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_LIMIT);
         let budget = left - ANSWER_MARGIN.min(left / 10);
         let operation = Operation { id, key, action, trace: Span::current().trace() };
-        let request = |ticket| Request::Perform(ticket, operation, mode, budget);
+        let request = |request_id| Request::Perform(request_id, operation, mode, budget);
         let asking = tokio::time::timeout(budget + PROTOCOL_MARGIN, self.0.callers.ask(request));
         let Performed { outcome, by, path } = match asking.await {
             Ok(Some(outcome)) => outcome.map_err(refusal_status)?,

@@ -68,7 +68,7 @@ async fn processes_accept_the_documents_arguments() {
     let (registry, node) = (free_address(), free_address());
     let start = |binary: &str, arguments: [&str; 2]| {
         let mut command = Command::new(binary);
-        command.env_clear().env("CHASSIS_TIED", "on").args(arguments);
+        command.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on").args(arguments);
         Process::start(binary, command).unwrap()
     };
     let _registry = start(REGISTRY, [&registry, "5"]);

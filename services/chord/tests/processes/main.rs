@@ -1,7 +1,7 @@
 //! Tests a registry and nodes as real processes on loopback: the document's ring, the commands, and
 //! what only processes can show of joining, leaving and false identities.
 //!
-//! The simulations of `chord-protocol` and `ensemble prove chord` show that no key is lost.
+//! The simulations of `chord-protocol` and `ensemble test chord` show that no key is lost.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -64,7 +64,7 @@ async fn observe(part: Part, count: usize, length: Duration) -> anyhow::Result<S
     let mut command = Command::new(env!("CARGO_BIN_EXE_console"));
     command
         .env_clear()
-        .env("CHASSIS_TIED", "on")
+        .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
         .env("CONSOLE_ADDRESS", page.to_string())
         .env("CONSOLE_TRACES", traces.to_string())
         .env("CONSOLE_NODES", nodes.collect::<Vec<_>>().join(","));
@@ -81,7 +81,7 @@ async fn observe(part: Part, count: usize, length: Duration) -> anyhow::Result<S
         viewers.spawn(Viewer::open(page).await?.watch(length));
     }
     let sending = async { if is_load { spans::send(traces, length).await } else { Ok(0) } };
-    let percent = usage::processor_percent(slice::from_ref(&console), length);
+    let percent = usage::cpu_percent(slice::from_ref(&console), length);
     let (spans, percent) = tokio::try_join!(sending, percent)?;
     let mut ages = Vec::new();
     while let Some(seen) = viewers.join_next().await {

@@ -154,7 +154,7 @@ fn traces_are_filtered() {
         (json!({ "limit": 1 }), &[2]),
         (json!({ "service": "raft-node", "node": "7" }), &[1]),
         (json!({ "service": "raft-node", "node": "8" }), &[]),
-        (json!({ "least_ms": "1.5" }), &[1]),
+        (json!({ "min_ms": "1.5" }), &[1]),
         (json!({ "errors": 1 }), &[2]),
         (json!({ "text": "grüße" }), &[1]),
         (json!({ "text": "BEEF" }), &[1]),

@@ -39,7 +39,7 @@ pub(crate) struct Filter {
     text: String,
     /// The shortest duration, in milliseconds.
     #[serde(deserialize_with = "milliseconds")]
-    least_ms: f64,
+    min_ms: f64,
     /// Whether a span must have failed: 1 or 0.
     errors: u8,
     limit: Option<usize>,
@@ -57,7 +57,7 @@ impl Filter {
             (self.service.is_empty() || span.service == self.service)
                 && (self.node.is_empty() || span.node.as_ref() == Some(&self.node))
         };
-        trace.duration_us() as f64 >= self.least_ms * 1e3
+        trace.duration_us() as f64 >= self.min_ms * 1e3
             && (self.errors == 0 || trace.spans.iter().any(|span| span.error.is_some()))
             && trace.spans.iter().any(is_source)
             && (trace.trace_id.contains(&text) || trace.spans.iter().any(|it| it.contains(&text)))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use chassis::platform::StopSignals;
-use chassis::{Common, Settings as _};
+use chassis::{CommonSettings, Settings as _};
 use tokio::time::{Instant, sleep};
 
 use super::up::{self, Arguments};
@@ -65,7 +65,7 @@ async fn check_settings(folder: &Folder, running: &[Unit], adds_nothing: bool) -
     let mut expected = Vec::new();
     for Unit { service, environment, user_settings, .. } in running {
         let names = user_settings.iter();
-        for name in names.filter(|name| adds_nothing || !name.starts_with(Common::PREFIX)) {
+        for name in names.filter(|name| adds_nothing || !name.starts_with(CommonSettings::PREFIX)) {
             let (service, value) = (service.clone(), environment[name].clone());
             expected.push(Setting { service, name: name.clone(), value });
         }

@@ -31,7 +31,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Create a certificate authority, and a certificate for every service of compose.yaml
 ///
 /// Writes ca.crt and ca.key, and a folder with tls.crt, tls.key and ca.crt for every service and
-/// for clients (`client`). CHASSIS_TLS_DIR names such a folder. An existing authority is used
+/// for clients (`client`). ENSEMBLE_TLS_DIR names such a folder. An existing authority is used
 /// again.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

@@ -5,9 +5,9 @@ mod certs;
 mod completions;
 mod detach;
 mod down;
+mod fault_test;
 mod health;
 mod logs;
-mod prove;
 mod ps;
 mod role;
 mod services;
@@ -54,10 +54,10 @@ const EXAMPLES: &str = "Examples:
   ensemble down                stop everything";
 
 const PROVE_EXAMPLES: &str = "Examples:
-  ensemble prove raft                          with all faults for 30 seconds
-  ensemble prove raft --for 5m --faults kill   kill nodes for five minutes
-  ensemble prove raft --flaw forget-vote       why a rule of the algorithm is there
-  ensemble prove raft --help                   all options, and all flaws
+  ensemble test raft                          with all faults for 30 seconds
+  ensemble test raft --for 5m --faults kill   kill nodes for five minutes
+  ensemble test raft --bug forget-vote       why a rule of the algorithm is there
+  ensemble test raft --help                   all options, and all flaws
 
 Exit codes: 0 all guarantees hold; 1 failed; 2 wrong usage; 3 a guarantee is violated";
 
@@ -92,7 +92,7 @@ enum Command {
     /// Then all faults end, and the system has to serve again. Its guarantees are judged on every
     /// call and answer. Writes a report with a time line.
     #[command(after_help = PROVE_EXAMPLES)]
-    Prove(prove::Arguments),
+    Test(fault_test::Arguments),
     Certs(certs::Arguments),
     Role(role::Arguments),
     Completions(completions::Arguments),
@@ -178,7 +178,7 @@ impl Cli {
                 Some(Command::Kill(arguments)) => services::kill(&arguments, &context).await,
                 Some(Command::Health(arguments)) => health::run(&arguments, &context).await,
                 Some(Command::Certs(arguments)) => certs::run(&arguments, &context),
-                Some(Command::Prove(arguments)) => prove::run(arguments, &context).await,
+                Some(Command::Test(arguments)) => fault_test::run(arguments, &context).await,
                 Some(Command::Role(arguments)) => role::run(arguments),
                 Some(Command::Completions(arguments)) => completions::run(&arguments),
                 Some(Command::System(system)) => system.run(&context).await,

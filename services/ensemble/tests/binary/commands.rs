@@ -41,8 +41,8 @@ fn option_without_effect_is_an_error() {
     let site = Site::new();
     for line in [
         "up nothing --timeout 5",
-        "prove raft --flaw read-locally --for 5s",
-        "prove raft --flaw read-locally --output x",
+        "test raft --bug read-locally --for 5s",
+        "test raft --bug read-locally --output x",
         "--file compose.yaml role",
         "gossip shell --node 1",
         "role text-server 127.0.0.1:1 --verbose",
@@ -142,7 +142,7 @@ fn dotenv_counts_without_a_compose_file() {
     for (line, expected) in [
         ("RAFT_HEARTBEAT_MS=soon", "RAFT_HEARTBEAT_MS=soon"),
         ("TASKS_TOKEN=$ecret123", "TASKS_TOKEN refers to $ecret123, which is not set"),
-        ("CHASSIS_ALL_INTERFACES=on", "does not fit the loopback address"),
+        ("ENSEMBLE_ALL_INTERFACES=on", "does not fit the loopback address"),
     ] {
         site.write(".env", line);
         let error = site.fail(&["up", "raft", "--detach"], 1);

@@ -204,7 +204,7 @@ fn console_rejects_malformed_and_unauthorised_requests() {
     let mut site = Site::new();
     let token = "a secret of the test";
     site.variables.push(("CONSOLE_TOKEN".into(), token.into()));
-    site.variables.push(("CHASSIS_FAULTS".into(), "off".into()));
+    site.variables.push(("ENSEMBLE_FAULTS".into(), "off".into()));
     site.up(&[]);
     let console = Console::of(&site);
     assert_eq!([console.get("/health").0, console.get("/nothing").0], [200, 404]);
@@ -237,7 +237,7 @@ fn console_rejects_malformed_and_unauthorised_requests() {
     let (status, answer) = request("/break", "sec-fetch-site: cross-site\r\n", &break_a);
     assert!(status == 403 && answer.contains("another site"), "{status} {answer}");
     let (status, answer) = request("/break", "", &break_a);
-    assert!(status == 502 && answer.contains("CHASSIS_FAULTS=on"), "{status} {answer}");
+    assert!(status == 502 && answer.contains("ENSEMBLE_FAULTS=on"), "{status} {answer}");
     for (path, body, expected, words) in [
         ("/break", r#"{"node":"overlay/Z","fault":"heal"}"#, 404, "there is no overlay/Z"),
         ("/break", r#"{"node":"overlay/A","fault":"tickle"}"#, 400, "tickle"),
@@ -250,7 +250,7 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         assert!(status == expected && answer.contains(words), "{path} {body}: {status} {answer}");
     }
     for (path, expected, words) in [
-        ("/traces?least_ms=soon", 400, "use milliseconds"),
+        ("/traces?min_ms=soon", 400, "use milliseconds"),
         ("/traces/zz", 400, "not a trace id"),
         ("/logs?node=overlay/Z", 404, "there is no overlay/Z"),
         ("/logs?node=overlay/A&level=shrill", 400, "level=shrill"),

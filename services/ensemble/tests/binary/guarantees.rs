@@ -14,20 +14,20 @@ use crate::site::{Site, send};
 #[test]
 fn every_system_keeps_its_word() {
     let next = AtomicUsize::new(0);
-    let prove_the_rest = || {
+    let test_the_rest = || {
         while let Some(workload) = catalog::WORKLOADS.get(next.fetch_add(1, Ordering::Relaxed)) {
             keeps_its_word(workload.system);
         }
     };
     // Three at once, because they mostly wait.
-    thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(prove_the_rest)));
+    thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(test_the_rest)));
 }
 
 fn keeps_its_word(system: &str) {
     let site = Site::new();
-    let text = site.succeed(&["prove", system, "--for", "3s", "--seed", "1"]);
+    let text = site.succeed(&["test", system, "--for", "3s", "--seed", "1"]);
     assert!(text.contains(&format!("{system} keeps its word")), "{text}");
-    let folder = site.path().join(".ensemble/prove").join(system);
+    let folder = site.path().join(".ensemble/test").join(system);
     let history = fs::read_to_string(folder.join("history.jsonl")).expect("a history");
     let calls = history.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
     let mut answered = calls.filter(|call| call.get("answered").is_some());
@@ -39,7 +39,7 @@ fn keeps_its_word(system: &str) {
 #[test]
 fn interrupted_proof_is_judged() {
     let site = Site::new();
-    let mut command = site.command(&["prove", "raft", "--for", "1h"]);
+    let mut command = site.command(&["test", "raft", "--for", "1h"]);
     let mut proof = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("started");
     let lines = BufReader::new(proof.stderr.take().expect("piped")).lines();
     let mut lines = lines.map_while(Result::ok);
@@ -50,15 +50,15 @@ fn interrupted_proof_is_judged() {
     let rest = lines.collect::<Vec<_>>().join("\n");
     assert_eq!(proof.wait().expect("it ends").code(), Some(0), "{rest}");
     assert!(rest.contains("all faults have ended"), "{rest}");
-    assert!(site.path().join(".ensemble/prove/raft/report.html").exists());
+    assert!(site.path().join(".ensemble/test/raft/report.html").exists());
 }
 
 #[test]
 fn broken_rule_is_explained() {
     let site = Site::new();
-    let help = site.succeed(&["prove", "raft", "--help"]);
+    let help = site.succeed(&["test", "raft", "--help"]);
     assert!(help.contains("A node answers reads from its own copy"), "{help}");
-    let output = site.run(&["prove", "raft", "--flaw", "read-locally"]);
+    let output = site.run(&["test", "raft", "--bug", "read-locally"]);
     assert_eq!(output.status.code(), Some(3));
     let story = String::from_utf8_lossy(&output.stdout);
     assert!(story.contains("Violated: Reads and writes are linearizable"), "{story}");
@@ -69,13 +69,13 @@ fn files_of_the_user_in_the_output_folder_are_kept() {
     let site = Site::empty();
     fs::create_dir(site.path().join("site")).expect("made");
     site.write("site/index.html", "mine");
-    let prove = ["prove", "text", "--for", "1s", "--without-faults", "--output", "."];
+    let test = ["test", "text", "--for", "1s", "--without-faults", "--output", "."];
     // The second run replaces the results of the first.
-    site.succeed(&prove);
-    site.succeed(&prove);
+    site.succeed(&test);
+    site.succeed(&test);
     for file in ["history.jsonl", "report.html"] {
         site.write(file, "mine");
-        assert!(site.fail(&prove, 1).contains(&format!("{file} exists")));
+        assert!(site.fail(&test, 1).contains(&format!("{file} exists")));
     }
     for file in ["site/index.html", "history.jsonl", "report.html"] {
         assert_eq!(fs::read_to_string(site.path().join(file)).expect(file), "mine");

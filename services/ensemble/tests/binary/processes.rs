@@ -62,7 +62,7 @@ fn broken_first(policy: &str) -> String {
     format!(
         "services:\n\
          \x20 first:\n    image: ensemble/overlay-worker\n    {mount}\n    restart: {policy}\n\
-         \x20   environment: {environment}, OVERLAY_ID: C, CHASSIS_TLS_DIR: /nowhere }}\n\
+         \x20   environment: {environment}, OVERLAY_ID: C, ENSEMBLE_TLS_DIR: /nowhere }}\n\
          \x20 second:\n    image: ensemble/overlay-worker\n    {mount}\n\
          \x20   environment: {environment}, OVERLAY_ID: D }}\n\
          \x20   depends_on: {{ first: {{ condition: service_healthy }} }}\n"

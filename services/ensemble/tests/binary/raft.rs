@@ -73,8 +73,8 @@ fn ctrl_c_ends_a_watch_with_success() {
 fn shell_runs_the_commands_of_the_original_client() {
     let mut site = Site::new();
     // These commands are not repeated when a busy machine delays the heartbeats of the leader.
-    site.variables.push(("RAFT_ELECTION_LEAST_MS".into(), "4000".into()));
-    site.variables.push(("RAFT_ELECTION_MOST_MS".into(), "5000".into()));
+    site.variables.push(("RAFT_ELECTION_MIN_MS".into(), "4000".into()));
+    site.variables.push(("RAFT_ELECTION_MAX_MS".into(), "5000".into()));
     let site = start_in(site);
     let leader = site.succeed(&["raft", "leader", "--json"]);
     let leader: Value = serde_json::from_str(&leader).expect("JSON");

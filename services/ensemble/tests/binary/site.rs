@@ -58,7 +58,7 @@ pub(crate) fn send(pid: u32, signal: Signal) {
     kill_process(pid, signal).expect("a child process");
 }
 
-/// Returns free ports below the ephemeral range, and below those that `ensemble prove` takes, which
+/// Returns free ports below the ephemeral range, and below those that `ensemble test` takes, which
 /// another test may run. Each is returned once.
 pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     static NEXT: AtomicU32 = AtomicU32::new(0);

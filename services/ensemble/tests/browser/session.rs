@@ -32,7 +32,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.expect_text("#overview-summary", "1 node on 1 host, all serving");
     assert_eq!(page.count("dialog#login[open]"), 0, "the session survives a reload");
     page.click("#overview [data-node='raft/9']");
-    page.expect_text("#break-note", "CHASSIS_FAULTS=on");
+    page.expect_text("#break-note", "ENSEMBLE_FAULTS=on");
     page.expect_gone("#break-menu");
     page.expect_gone("#break-heal");
     // A restarted console needs a new login.

@@ -12,8 +12,8 @@ use chassis::client::AnyNode;
 use chassis::client::channel::Connector;
 use clap::{Parser, ValueEnum};
 use gossip::client::{Client, MemberState};
-use gossip_protocol::{Config, Gossip, MemberId, Notice, Request};
-use protocol::{NodeId, Ticket};
+use gossip_protocol::{Config, Gossip, MemberId, Notification, Request};
+use protocol::{NodeId, RequestId};
 use simulator::Simulator;
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::process::{POLL_INTERVAL, Process, free_addresses};
@@ -95,7 +95,10 @@ impl Group {
         for (id, address) in (1..).zip(addresses) {
             let (id, address) = (format!("{id}"), address.to_string());
             let mut command = Command::new(env!("CARGO_BIN_EXE_gossip-node"));
-            command.env_clear().env("CHASSIS_TIED", "on").args([&id, &address, &peers]);
+            command
+                .env_clear()
+                .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
+                .args([&id, &address, &peers]);
             processes.push(Process::start(format!("node {id}"), command)?);
             clients.push(AnyNode::new(Connector::new(None), &[address], DEADLINE).map(Client)?);
         }
@@ -170,7 +173,7 @@ async fn idle(serf: &Path, length: Duration) -> anyhow::Result<Section> {
     let (mut processor, mut memory) = (Vec::new(), Vec::new());
     for group in [Group::ours().await?, Group::serf(serf).await?] {
         tokio::time::sleep(SETTLING).await;
-        processor.push(usage::processor_percent(&group.processes, length).await?);
+        processor.push(usage::cpu_percent(&group.processes, length).await?);
         memory.push(usage::largest_memory(&group.processes)?.resident);
     }
     let figure = Figure::new("processor time of all five", "% of a core", processor[0]);
@@ -224,13 +227,13 @@ fn simulate(nodes: u64, seed: u64) -> anyhow::Result<(f64, f64)> {
         Gossip::new(config, me, BTreeMap::new(), seed).with_members(&members)
     });
     group.run_until(Duration::ZERO, |_, _| ());
-    group.request(NodeId(1), Request::Publish(Ticket(1), None, "rumour".into()));
+    group.request(NodeId(1), Request::Publish(RequestId(1), None, "rumour".into()));
     let (mut last, mut messages) = (Duration::ZERO, 0);
     group.run_until(Duration::from_secs(3), |_, step| {
-        for notice in step.notices {
-            if let Notice::Published(_, spread) = notice {
+        for notification in step.notifications {
+            if let Notification::Published(_, spread) = notification {
                 messages = spread.messages();
-            } else if let Notice::Learned(_) = notice {
+            } else if let Notification::Learned(_) = notification {
                 last = step.now;
             }
         }

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use foca::State;
-use protocol::{Input, NodeId, Outbox, Protocol, Ticket};
+use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 use rand10::rngs::StdRng;
 use rand10::seq::IteratorRandom as _;
 use rand10::{RngExt as _, SeedableRng as _};
@@ -150,18 +150,18 @@ pub enum Timer {
 #[derive(Debug)]
 pub enum Request {
     /// Spreads a text, under a key or not.
-    Publish(Ticket, Option<Arc<str>>, Arc<str>),
+    Publish(RequestId, Option<Arc<str>>, Arc<str>),
     /// Spreads a tombstone for a key.
-    Delete(Ticket, Arc<str>),
+    Delete(RequestId, Arc<str>),
     /// Reads the keys that begin with a prefix.
-    Read(Ticket, Arc<str>),
+    Read(RequestId, Arc<str>),
     /// The caller does not wait any more.
-    Forget(Ticket),
+    Forget(RequestId),
 }
 
 /// A notification for a local caller.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Notice {
+pub enum Notification {
     /// Where a node can be reached. Precedes the first message to it.
     Address(NodeId, Arc<str>),
     /// A member joined or returned.
@@ -171,11 +171,11 @@ pub enum Notice {
     /// A rumour that is new to this node.
     Learned(Rumour),
     /// A rumour has reached all members, or time is up.
-    Published(Ticket, Spread),
+    Published(RequestId, Spread),
     /// A write has changed nothing.
-    Rejected(Ticket, Rejection),
+    Rejected(RequestId, Rejection),
     /// What was read.
-    Read(Ticket, Vec<Rumour>),
+    Read(RequestId, Vec<Rumour>),
 }
 
 /// Why a node rejects a write.
@@ -285,18 +285,20 @@ impl Gossip {
         let is_new = self.store.insert(rumour.clone());
         if is_new {
             self.clock = self.clock.max(rumour.version.0);
-            out.notify(Notice::Learned(rumour.clone()));
+            out.notify(Notification::Learned(rumour.clone()));
         }
         is_new
     }
 
     fn request(&mut self, now: Duration, request: Request, out: &mut Outbox<Self>) {
         match request {
-            Request::Publish(ticket, key, text) => self.write(now, ticket, key, Some(text), out),
-            Request::Delete(ticket, key) => self.write(now, ticket, Some(key), None, out),
-            Request::Read(ticket, prefix) => {
+            Request::Publish(request_id, key, text) => {
+                self.write(now, request_id, key, Some(text), out)
+            }
+            Request::Delete(request_id, key) => self.write(now, request_id, Some(key), None, out),
+            Request::Read(request_id, prefix) => {
                 let found = self.store.with_prefix(&prefix).cloned().collect();
-                out.notify(Notice::Read(ticket, found));
+                out.notify(Notification::Read(request_id, found));
             }
             Request::Forget(_) => (),
         }
@@ -306,7 +308,7 @@ impl Gossip {
     fn write(
         &mut self,
         now: Duration,
-        ticket: Ticket,
+        request_id: RequestId,
         key: Option<Arc<str>>,
         text: Option<Arc<str>>,
         out: &mut Outbox<Self>,
@@ -314,21 +316,21 @@ impl Gossip {
         let deleted = text.is_none();
         let is_new_key = key.as_ref().is_some_and(|key| !self.store.has_key(key));
         if is_new_key && deleted {
-            return out.notify(Notice::Rejected(ticket, Rejection::UnknownKey));
+            return out.notify(Notification::Rejected(request_id, Rejection::UnknownKey));
         }
         if is_new_key && self.store.entries().len() >= MAP_LIMIT {
-            return out.notify(Notice::Rejected(ticket, Rejection::MapFull));
+            return out.notify(Notification::Rejected(request_id, Rejection::MapFull));
         }
         // The write wins against all that this node has seen, whatever the clocks of the others.
         let Some(next) = self.clock.checked_add(1) else {
-            return out.notify(Notice::Rejected(ticket, Rejection::ClockExhausted));
+            return out.notify(Notification::Rejected(request_id, Rejection::ClockExhausted));
         };
         // The time of day orders writes whose authors cannot hear each other.
         let time = self.membership.me().start + now.as_millis() as u64;
         let me = self.membership.me().node;
         let version = Version(time.max(next), me);
         let rumour = Rumour { version, key, text: text.unwrap_or_default(), deleted };
-        self.spreading.publish(now, ticket, version, out);
+        self.spreading.publish(now, request_id, version, out);
         self.receive_rumours(now, me, vec![Forwarded { rumour, round: 0 }], out);
     }
 
@@ -460,7 +462,7 @@ impl Protocol for Gossip {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Notice;
+    type Notification = Notification;
     type Record = Infallible;
     type View = View;
 

@@ -14,16 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use foca::{
-    Foca, Identity, Member, NoCustomBroadcast, Notification, PostcardCodec, Runtime as _, State,
-};
+use foca::{Foca, Identity, Member, NoCustomBroadcast, PostcardCodec, Runtime as _, State};
 use protocol::{NodeId, Outbox};
 use rand10::SeedableRng as _;
 use rand10::rngs::StdRng;
 use rand10::seq::IteratorRandom as _;
 use serde::{Deserialize, Serialize};
 
-use crate::{Gossip, Message, Notice, TICK, Timer};
+use crate::{Gossip, Message, Notification, TICK, Timer};
 
 /// How long a probed member may take before others are asked to probe it too.
 const ROUND_TRIP: Duration = Duration::from_millis(100);
@@ -114,28 +112,28 @@ impl Runtime<'_> {
     fn learn_address(&mut self, id: &MemberId) {
         if self.1.addresses.get(&id.node) != Some(&id.address) {
             self.1.addresses.insert(id.node, id.address.clone());
-            self.0.notify(Notice::Address(id.node, id.address.clone()));
+            self.0.notify(Notification::Address(id.node, id.address.clone()));
         }
     }
 }
 
 impl foca::Runtime<MemberId> for Runtime<'_> {
-    fn notify(&mut self, notification: Notification<'_, MemberId>) {
+    fn notify(&mut self, notification: foca::Notification<'_, MemberId>) {
         match notification {
-            Notification::MemberUp(id) => {
+            foca::Notification::MemberUp(id) => {
                 self.learn_address(id);
-                self.0.notify(Notice::Up(id.node));
+                self.0.notify(Notification::Up(id.node));
             }
-            Notification::MemberDown(id) => self.0.notify(Notice::Down(id.node)),
-            Notification::Rename(_, id) => self.learn_address(id),
+            foca::Notification::MemberDown(id) => self.0.notify(Notification::Down(id.node)),
+            foca::Notification::Rename(_, id) => self.learn_address(id),
             // The first contact: compare at once what both know.
-            Notification::Active => {
+            foca::Notification::Active => {
                 self.0.arm(Timer::Compare, Duration::ZERO);
                 // Together with the probes, so that an idle node wakes up once for both.
                 self.0.arm(Timer::Tick, TICK);
             }
-            Notification::Idle => self.1.has_lost_all = true,
-            Notification::Defunct | Notification::Rejoin(_) => (),
+            foca::Notification::Idle => self.1.has_lost_all = true,
+            foca::Notification::Defunct | foca::Notification::Rejoin(_) => (),
         }
     }
 

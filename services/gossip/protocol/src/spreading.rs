@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use protocol::{NodeId, Outbox, Ticket};
+use protocol::{NodeId, Outbox, RequestId};
 use rand10::rngs::StdRng;
 use rand10::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 
 use crate::membership::Membership;
-use crate::{Gossip, Message, Notice, Rumour, Timer, Version};
+use crate::{Gossip, Message, Notification, Rumour, Timer, Version};
 
 /// Rumours beyond this are left to anti-entropy.
 const ACTIVE_LIMIT: usize = 1_000;
@@ -111,7 +111,7 @@ struct Active {
 struct Own {
     published: Duration,
     /// `None` once the caller has an answer.
-    ticket: Option<Ticket>,
+    request_id: Option<RequestId>,
     spread: Spread,
 }
 
@@ -146,7 +146,7 @@ impl Spreading {
     pub(crate) fn publish(
         &mut self,
         published: Duration,
-        ticket: Ticket,
+        request_id: RequestId,
         version: Version,
         out: &mut Outbox<Gossip>,
     ) {
@@ -157,17 +157,17 @@ impl Spreading {
             self.own.remove(&oldest);
         }
         let spread = Spread { version, members: self.members, reached: BTreeMap::new() };
-        self.own.insert(version, Own { published, ticket: Some(ticket), spread });
+        self.own.insert(version, Own { published, request_id: Some(request_id), spread });
         out.arm(Timer::Reports(version), REPORTS_DEADLINE);
     }
 
     /// Tells the caller how a rumour has spread so far.
     pub(crate) fn answer(&mut self, version: Version, out: &mut Outbox<Gossip>) {
         if let Some(own) = self.own.get_mut(&version)
-            && let Some(ticket) = own.ticket.take()
+            && let Some(request_id) = own.request_id.take()
         {
             out.disarm(Timer::Reports(version));
-            out.notify(Notice::Published(ticket, own.spread.clone()));
+            out.notify(Notification::Published(request_id, own.spread.clone()));
         }
     }
 

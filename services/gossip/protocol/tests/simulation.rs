@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use gossip_protocol::{
-    Config, Gossip, MAP_LIMIT, MemberId, Notice, Rejection, Request, Rumour, Spread, State,
+    Config, Gossip, MAP_LIMIT, MemberId, Notification, Rejection, Request, Rumour, Spread, State,
 };
-use protocol::{NodeId, Protocol as _, Ticket};
+use protocol::{NodeId, Protocol as _, RequestId};
 use simulator::script::Scenario;
 use simulator::{FaultProfile, Simulator};
 
@@ -45,7 +45,7 @@ fn joined_group(seed: u64, nodes: u64) -> Simulator<Gossip> {
 }
 
 fn publish(group: &mut Simulator<Gossip>, node: u64, key: Option<&str>, text: &str) {
-    let request = Request::Publish(Ticket(0), key.map(Into::into), text.into());
+    let request = Request::Publish(RequestId(0), key.map(Into::into), text.into());
     group.request(NodeId(node), request);
 }
 
@@ -88,7 +88,7 @@ fn guarantees_hold_after_a_storm() {
     for seed in selected_seeds().unwrap_or(0..60).chain([1881]) {
         let nodes = 3 + seed % 5;
         let mut group = group(seed, nodes, ordinary_clock());
-        group.set_fault_profile(FaultProfile::stormy());
+        group.set_fault_profile(FaultProfile::harsh());
         for round in 1..=100 {
             let node = 1 + round % nodes;
             let key = (round % 3 == 0).then(|| format!("key-{}", round % 5));
@@ -126,7 +126,10 @@ fn no_member_is_declared_down_in_an_hour_of_loss() {
     let latency = Duration::from_millis(1)..=Duration::from_millis(10);
     group.set_fault_profile(FaultProfile { loss: 0.2, latency, ..FaultProfile::calm() });
     group.run_until(SECOND * 3_600, |_, step| {
-        let alarm = step.notices.iter().find(|notice| matches!(notice, Notice::Down(_)));
+        let alarm = step
+            .notifications
+            .iter()
+            .find(|notification| matches!(notification, Notification::Down(_)));
         assert_eq!(alarm, None, "{} at {:?}", step.node, step.now);
     });
     assert!(group.counts().lost > 10_000);
@@ -139,7 +142,7 @@ fn time_to_detect(group: &mut Simulator<Gossip>, nodes: usize) -> Duration {
     let (start, mut know) = (group.now(), BTreeSet::new());
     let mut detected = None;
     group.run_until(start + SECOND * 10, |_, step| {
-        if step.notices.contains(&Notice::Down(NodeId(2))) && know.insert(step.node) {
+        if step.notifications.contains(&Notification::Down(NodeId(2))) && know.insert(step.node) {
             detected = Some(step.now - start);
         }
     });
@@ -177,10 +180,13 @@ fn halves_of_a_network_find_each_other_again() {
     group.run_until(SECOND * 40, |_, _| ());
     assert!(group.nodes().all(|(_, gossip)| gossip.view().members.len() == 6));
     assert_eq!(known_to_any(&group, &[]).len(), 2);
-    group.mend_every_cut();
+    group.heal_all_links();
     group.run_until(SECOND * 50, |_, step| {
         // The halves must not tell each other that their members are down.
-        let alarm = step.notices.iter().find(|notice| matches!(notice, Notice::Down(_)));
+        let alarm = step
+            .notifications
+            .iter()
+            .find(|notification| matches!(notification, Notification::Down(_)));
         assert_eq!(alarm, None, "{} at {:?}", step.node, step.now);
     });
     assert_complete(&group, 6);
@@ -230,15 +236,15 @@ fn restarted_member_is_heard_although_its_clock_was_set_back() {
 }
 
 fn delete(group: &mut Simulator<Gossip>, node: u64, key: &str) {
-    group.request(NodeId(node), Request::Delete(Ticket(0), key.into()));
+    group.request(NodeId(node), Request::Delete(RequestId(0), key.into()));
 }
 
 /// Runs for some seconds. Returns why writes were rejected.
 fn run(group: &mut Simulator<Gossip>, seconds: u32) -> Vec<Rejection> {
     let mut rejections = Vec::new();
     group.run_until(group.now() + SECOND * seconds, |_, step| {
-        for notice in step.notices {
-            if let Notice::Rejected(_, rejection) = notice {
+        for notification in step.notifications {
+            if let Notification::Rejected(_, rejection) = notification {
                 rejections.push(rejection);
             }
         }
@@ -274,7 +280,7 @@ fn deleted_key_stays_deleted_when_a_forgotten_member_returns() {
         run(&mut group, 10);
     }
     assert_eq!(group.node(NodeId(3)).unwrap().view().keys, 1);
-    group.mend_every_cut();
+    group.heal_all_links();
     run(&mut group, 20);
     assert_maps(&group, MAP_LIMIT - 1, 1);
     publish(&mut group, 3, Some("key"), "new");
@@ -291,7 +297,7 @@ fn halves_that_fill_the_map_lose_no_key() {
         publish(&mut group, node, Some(&format!("{node}/{number}")), "");
     }
     assert_eq!(run(&mut group, 10), [Rejection::MapFull; 2]);
-    group.mend_every_cut();
+    group.heal_all_links();
     run(&mut group, 20);
     publish(&mut group, 1, Some("more"), "");
     assert_eq!(run(&mut group, 1), [Rejection::MapFull]);
@@ -310,7 +316,7 @@ fn halves_that_each_delete_more_than_a_page_agree() {
         delete(&mut group, 1 + number % 2, &number.to_string());
     }
     run(&mut group, 10);
-    group.mend_every_cut();
+    group.heal_all_links();
     run(&mut group, 20);
     assert_maps(&group, 0, 600);
 }
@@ -351,10 +357,10 @@ fn spread(seed: u64, nodes: u64) -> (Spread, u32) {
     publish(&mut group, 1, None, "rumour");
     let (mut spread, mut last) = (None, begin);
     group.run_until(begin + SECOND * 2, |_, step| {
-        for notice in step.notices {
-            if let Notice::Published(_, result) = notice {
+        for notification in step.notifications {
+            if let Notification::Published(_, result) = notification {
                 spread = Some(result);
-            } else if let Notice::Learned(_) = notice {
+            } else if let Notification::Learned(_) = notification {
                 last = step.now;
             }
         }
@@ -401,7 +407,7 @@ fn same_seed_gives_the_same_run() {
     let run = || {
         let mut group = group(7, 5, ordinary_clock());
         group.start_trace();
-        group.set_fault_profile(FaultProfile::stormy());
+        group.set_fault_profile(FaultProfile::harsh());
         publish(&mut group, 3, None, "text");
         group.run_until(SECOND * 5, |_, _| ());
         group.take_trace()
@@ -428,7 +434,7 @@ impl Scenario for Publishing {
             Some((key, value)) => (Some(key.into()), value),
             None => (None, words.next_pos().ok_or("which text?")?),
         };
-        Ok(Request::Publish(Ticket(0), key, text.into()))
+        Ok(Request::Publish(RequestId(0), key, text.into()))
     }
 
     /// Leaves out SWIM, timers and what is received, since it was sent before.

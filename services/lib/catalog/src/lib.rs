@@ -5,7 +5,7 @@
 
 use chassis::{Environment, Role};
 use command::{Commands, Panel};
-use prove::Workload;
+use fault_test::Workload;
 
 macro_rules! systems {
     ($($system:ident,)*) => {
@@ -15,7 +15,7 @@ macro_rules! systems {
         pub static COMMANDS: &[&Commands] = &[$(&$system::COMMANDS,)*];
         /// The page of each system in the console.
         pub static PANELS: &[&Panel] = &[$(&$system::PANEL,)*];
-        /// What `ensemble prove` does with each system.
+        /// What `ensemble test` does with each system.
         pub static WORKLOADS: &[&Workload] = &[$(&$system::WORKLOAD,)*];
     };
 }
@@ -25,10 +25,10 @@ pub static FILES: &[(&str, &str)] =
     &[("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS)];
 
 /// Returns what `ensemble up` says when it has started a role with these settings.
-pub type Notices = fn(&str, &Environment) -> Vec<&'static str>;
+pub type Notifications = fn(&str, &Environment) -> Vec<&'static str>;
 
 /// The systems that have such notices.
-pub static NOTICES: &[Notices] = &[tasks::notices];
+pub static NOTICES: &[Notifications] = &[tasks::notifications];
 
 systems! {
     overlay,

@@ -14,14 +14,14 @@ pub mod telemetry;
 
 pub use self::driver::event_loop::{EffectHandler, Inbox, InboxReceiver, drive};
 pub use self::driver::faults::Faults;
-pub use self::driver::pending::Callers;
-pub use self::peers::one_way::Link;
+pub use self::driver::pending::PendingRequests;
+pub use self::peers::one_way::OneWayLink;
 pub use self::peers::queue::Outgoing;
 pub use self::process::host::HOST;
 pub use self::process::random::{secret, seed};
 pub use self::process::role::{Chassis, Role, Start, run, run_role};
 pub use self::process::settings::{
-    Common, Environment, LogFormat, Settings, Switch, Variable, resolve,
+    CommonSettings, Environment, LogFormat, Settings, Switch, Variable, resolve,
 };
 pub use self::process::shutdown::Shutdown;
 pub use self::process::tls::Tls;

@@ -27,7 +27,7 @@ pub fn write_durably(path: &Path, text: &str) -> io::Result<()> {
     file.sync_all()?;
     replace_file(&new, path)?;
     // The new name is durable when its folder is.
-    open_folder(path.parent().unwrap_or(path))?.sync_all()
+    open_directory(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// A signal to another process.

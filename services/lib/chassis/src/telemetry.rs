@@ -37,7 +37,7 @@ use self::export::Signal;
 pub use self::span::{Span, Spans, decode_trace, encode_trace};
 pub use self::view::{Metric, view_metrics};
 use crate::client::channel::Connector;
-use crate::process::settings::{Common, Environment, LogFormat};
+use crate::process::settings::{CommonSettings, Environment, LogFormat};
 use crate::telemetry::logs::{Fields, Logs};
 
 /// Names of attributes and metrics. They are an interface, because dashboards use them.
@@ -213,7 +213,7 @@ fn log_failure<E: fmt::Display>(result: Result<(), E>) {
 }
 
 /// Validates the settings of logs and exports.
-pub(crate) fn check(common: &Common, environment: &Environment) -> anyhow::Result<()> {
+pub(crate) fn check(common: &CommonSettings, environment: &Environment) -> anyhow::Result<()> {
     filter(common)?;
     for signal in [Signal::Traces, Signal::Metrics] {
         signal.check(environment, common.tls_dir.is_some())?;
@@ -221,8 +221,8 @@ pub(crate) fn check(common: &Common, environment: &Environment) -> anyhow::Resul
     Ok(())
 }
 
-fn filter(common: &Common) -> anyhow::Result<Targets> {
-    let wrong = || format!("CHASSIS_LOG={}: not a filter, such as info", common.log);
+fn filter(common: &CommonSettings) -> anyhow::Result<Targets> {
+    let wrong = || format!("ENSEMBLE_LOG={}: not a filter, such as info", common.log);
     common.log.parse().with_context(wrong)
 }
 
@@ -230,7 +230,7 @@ fn filter(common: &Common) -> anyhow::Result<Targets> {
 /// observers can watch.
 pub(crate) fn log(
     role: &'static str,
-    common: &Common,
+    common: &CommonSettings,
     tracer: Option<SdkTracer>,
 ) -> anyhow::Result<Logs> {
     let logs = Logs::default();

@@ -23,7 +23,7 @@ fn node(active: u64) -> Actor {
 #[test]
 fn violated_guarantee_stays_violated_with_its_first_evidence() {
     let mut stage = stage();
-    stage.assert_unjudged(LIMIT);
+    stage.assert_inconclusive(LIMIT);
     for active in 0..20 {
         stage.see(&node(active));
         stage.pass(100);
@@ -34,9 +34,9 @@ fn violated_guarantee_stays_violated_with_its_first_evidence() {
     assert_eq!(violated.since, BEGIN + 200);
     assert_eq!(violated.evidence[0], "example/A: 2 of 1");
     stage.checker.reset();
-    stage.assert_unjudged(LIMIT);
+    stage.assert_inconclusive(LIMIT);
     stage.see(&node(1));
-    stage.assert_holds(LIMIT);
+    stage.assert_passed(LIMIT);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn nodes_beyond_the_limit_are_not_judged() {
     assert_eq!(stage.guarantee(LIMIT).checked, NODES_LIMIT as u64);
     stage.checker.forget(stage.at, "example/0");
     stage.see(&Actor { key: "example/new".into(), ..node(2) });
-    stage.assert_broken(LIMIT, &["example/new"]);
+    stage.assert_failed(LIMIT, &["example/new"]);
 }
 
 #[test]

@@ -72,7 +72,7 @@ function seal() {
 }
 
 function hero() {
-  const faults = data.strikes.length;
+  const faults = data.faults.length;
   const during = faults === 0 ? "without faults" : `while ${some(faults, "fault")} happened`;
   const made = data.calls.length === 0 ? 0 : data.counts.reduce((sum, value) => sum + value, 0);
   return element(
@@ -101,7 +101,7 @@ function figures() {
     [span(at(0.5)), "for half of the answers"],
     [span(at(0.99)), "for 99 of 100 answers"],
   ];
-  if (data.strikes.length > 0) all.push([span(worst), "without any answer, at most"]);
+  if (data.faults.length > 0) all.push([span(worst), "without any answer, at most"]);
   return element(
     "section.figures",
     all.map(([value, text]) =>
@@ -161,7 +161,7 @@ function outages() {
 // ── The time line ──────────────────────────────────────────────────────────────────────────────
 
 const filter = { operations: new Set(), outcomes: new Set() };
-const evidence = new Set(data.judgements.flatMap((verdict) => verdict.calls));
+const evidence = new Set(data.results.flatMap((verdict) => verdict.calls));
 const clients = [...new Set(calls.map((call) => call.client))].toSorted(ascending);
 const byClient = new Map(
   clients.map((client) => [client, calls.filter((call) => call.client === client)]),
@@ -241,7 +241,7 @@ function drawOverview() {
   context.fillStyle = colours.sunk;
   context.fillRect(GUTTER, 0, width - GUTTER, height);
   context.fillStyle = colours["fault-tint"];
-  for (const strike of data.strikes) {
+  for (const strike of data.faults) {
     const [left, wide] = extent(x, strike.began_us, strike.ended_us, 1);
     context.fillRect(left, 0, wide, height);
   }
@@ -267,9 +267,9 @@ function drawOverview() {
 
 /** The vertical places of the lanes. */
 function layout() {
-  const nodes = HEAD + (data.strikes.length > 0 ? 24 : 0);
+  const nodes = HEAD + (data.faults.length > 0 ? 24 : 0);
   const rows = nodes + data.nodes.length * NODE + 12;
-  return { strikes: HEAD, nodes, clients: rows, height: rows + clients.length * CLIENT + 6 };
+  return { faults: HEAD, nodes, clients: rows, height: rows + clients.length * CLIENT + 6 };
 }
 
 function drawAxis(context, width, height, x) {
@@ -292,7 +292,7 @@ function drawAxis(context, width, height, x) {
 }
 
 function drawStrikes(context, height, x, places) {
-  for (const strike of data.strikes) {
+  for (const strike of data.faults) {
     const [left, wide] = extent(x, strike.began_us, strike.ended_us, 2);
     if (left + wide < GUTTER) continue;
     context.globalAlpha = 0.45;
@@ -300,9 +300,9 @@ function drawStrikes(context, height, x, places) {
     context.fillRect(left, HEAD, wide, height);
     context.globalAlpha = 1;
     context.fillStyle = colours.fault;
-    context.fillRect(left, places.strikes + 17, wide, 3);
+    context.fillRect(left, places.faults + 17, wide, 3);
     if (wide > 16 && wide > context.measureText(strike.kind).width - 14)
-      context.fillText(strike.kind, Math.max(left, GUTTER) + 1, places.strikes + 8);
+      context.fillText(strike.kind, Math.max(left, GUTTER) + 1, places.faults + 8);
   }
 }
 
@@ -318,7 +318,7 @@ function drawNodes(context, x, places) {
       context.fillRect(left, top + (leads ? 5 : 10), wide, leads ? 14 : 4);
     });
     context.fillStyle = colours.fault;
-    for (const strike of data.strikes.filter((one) => one.nodes.includes(node.node))) {
+    for (const strike of data.faults.filter((one) => one.nodes.includes(node.node))) {
       const [left, wide] = extent(x, strike.began_us, strike.ended_us, 3);
       context.fillRect(left, top + 8, wide, 8);
     }
@@ -366,7 +366,7 @@ function drawCalls(context, x, places) {
 function drawLabels(context, height, places) {
   context.clearRect(0, 0, GUTTER - 1, height);
   context.fillStyle = colours.soft;
-  if (data.strikes.length > 0) context.fillText("faults", 4, places.strikes + 9);
+  if (data.faults.length > 0) context.fillText("faults", 4, places.faults + 9);
   data.nodes.forEach((node, row) => {
     const name = node.node.length > 13 ? `${node.node.slice(0, 12)}…` : node.node;
     context.fillText(name, 4, places.nodes + row * NODE + NODE / 2);
@@ -411,7 +411,7 @@ function textAt(event) {
   const at = timeAt(lanes, event, view.from, view.to);
   const [y, places] = [event.clientY - box.top, layout()];
   const near = ((view.to - view.from) / (box.width - GUTTER)) * 4;
-  const strikes = data.strikes.filter(
+  const faults = data.faults.filter(
     (one) => one.began_us - near <= at && at <= one.ended_us + near,
   );
   const about = (strike) =>
@@ -424,7 +424,7 @@ function textAt(event) {
     );
     return there.slice(0, 3).map(describe).join("\n\n");
   }
-  if (y < places.nodes) return strikes.map(about).join("\n\n");
+  if (y < places.nodes) return faults.map(about).join("\n\n");
   const node = data.nodes[Math.floor((y - places.nodes) / NODE)];
   if (!node) return "";
   const marks = data.marks.filter(
@@ -434,7 +434,7 @@ function textAt(event) {
   return [
     `${node.node} is ${{ down: "down", up: "up", leads: "in the lead" }[condition]}`,
     ...marks.slice(0, 5).map((mark) => `${moment(mark.at_us)}: ${mark.text}`),
-    ...strikes.filter((strike) => strike.nodes.includes(node.node)).map(about),
+    ...faults.filter((strike) => strike.nodes.includes(node.node)).map(about),
   ].join("\n");
 }
 
@@ -580,7 +580,7 @@ function timeline() {
 const verdicts = element(
   "section.card",
   element("h2", "What it promises"),
-  element("ul.guarantees", data.judgements.map(guarantee)),
+  element("ul.guarantees", data.results.map(guarantee)),
 );
 const times = outages();
 document

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::client::inject::{Direction, Fault};
+use chassis::client::inject::{Direction, Injection};
 use clap::ValueEnum;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -37,7 +37,7 @@ pub enum FaultKind {
 
 /// Which faults a system promises to survive.
 #[derive(Clone, Copy, Debug)]
-pub struct Faults {
+pub struct NemesisConfig {
     /// The role of the nodes that are broken, such as `chord-node`, or a system for all its roles.
     pub role: &'static str,
     /// Only [`FaultKind::Kill`] and [`FaultKind::Freeze`] work for a process without a protocol.
@@ -52,7 +52,7 @@ pub struct Faults {
     pub repair: Duration,
 }
 
-impl Faults {
+impl NemesisConfig {
     /// Kills and freezes the processes of a role, one at a time and without a preferred target.
     pub const fn of_processes(role: &'static str) -> Self {
         let kinds = &[FaultKind::Kill, FaultKind::Freeze];
@@ -62,7 +62,7 @@ impl Faults {
 
 /// One fault, from its injection to its end.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Strike {
+pub struct Fault {
     /// The kind of the fault.
     pub kind: FaultKind,
     /// The services that were broken.
@@ -85,19 +85,19 @@ impl FaultKind {
     }
 
     /// The fault as a process takes it.
-    pub(crate) fn fault(self, lasting: Duration, random: &mut StdRng) -> Fault {
+    pub(crate) fn fault(self, lasting: Duration, random: &mut StdRng) -> Injection {
         match self {
-            Self::Kill | Self::Wipe => Fault::Crash,
-            Self::Freeze => {
-                Fault::Suspend { for_ms: u32::try_from(lasting.as_millis()).unwrap_or(u32::MAX) }
-            }
-            Self::Cut => Fault::Cut { peers: Vec::new(), direction: Direction::Both },
+            Self::Kill | Self::Wipe => Injection::Crash,
+            Self::Freeze => Injection::Suspend {
+                for_ms: u32::try_from(lasting.as_millis()).unwrap_or(u32::MAX),
+            },
+            Self::Cut => Injection::Cut { peers: Vec::new(), direction: Direction::Both },
             Self::OneWay => {
                 let direction = if random.random() { Direction::In } else { Direction::Out };
-                Fault::Cut { peers: Vec::new(), direction }
+                Injection::Cut { peers: Vec::new(), direction }
             }
-            Self::Delay => Fault::Delay { least_ms: 0, most_ms: 200 },
-            Self::Loss => Fault::Drop { probability: 0.3 },
+            Self::Delay => Injection::Delay { min_ms: 0, max_ms: 200 },
+            Self::Loss => Injection::Drop { probability: 0.3 },
         }
     }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::judgement::{Judgement, Violation};
+use crate::check_result::{CheckResult, Violation};
 
 /// The most calls of a history. The clients stop when it is full.
 const CALLS_LIMIT: usize = 1_000_000;
@@ -71,12 +71,12 @@ impl History {
     }
 
     /// Judges every answer on its own, from the input and the answer of its call.
-    pub fn judge_answers(
+    pub fn check_responses(
         &self,
         id: &'static str,
         title: &'static str,
         check: impl Fn(&Value, &Value) -> Result<(), String>,
-    ) -> Judgement {
+    ) -> CheckResult {
         let answers = self.calls.iter().enumerate();
         let answers = answers.filter_map(|(place, call)| Some((place, call, call.answer()?)));
         let (mut checked, mut violation) = (0, None);
@@ -86,7 +86,7 @@ impl History {
                 violation = Some(Violation { reason, calls: vec![place] });
             }
         }
-        Judgement::new(id, title, checked, violation)
+        CheckResult::new(id, title, checked, violation)
     }
 }
 

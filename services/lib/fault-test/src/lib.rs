@@ -1,43 +1,45 @@
-//! Proves that a running system keeps its word: `ensemble prove SYSTEM`.
+//! Proves that a running system keeps its word: `ensemble test SYSTEM`.
 //!
 //! Clients call the system at a steady rate while faults are injected into its nodes. A [`History`]
 //! records every call and its outcome. Then all faults end, the system has to serve again, and its
 //! [`Workload`] judges the history. The guarantees that `ensemble SYSTEM check` observes are judged
 //! too.
 //!
-//! A proof must be able to fail. A [`Flaw`] breaks one rule of an algorithm in the simulator, and
+//! A proof must be able to fail. A [`InjectedBug`] breaks one rule of an algorithm in the simulator, and
 //! the same judge has to find the damage.
 //!
 //! A system exports one static, its [`Workload`]. The smallest system shows what belongs to it.
 
+mod check_result;
 mod client;
-mod conversation;
+mod counterexample;
 mod faults;
 mod history;
-mod judgement;
 mod load;
 mod observation;
 mod report;
+mod request_response;
 mod run;
 mod simulated;
-mod story;
 
 use std::fmt::{self, Debug};
 use std::pin::Pin;
 
 pub use command::Failure;
 
+pub use self::check_result::{CheckResult, Violation};
 pub use self::client::{CallInProgress, Client};
-pub use self::conversation::{answer_each, converse, cut, swap_answers};
-pub use self::faults::{FaultKind, Faults, Strike};
+pub use self::counterexample::{
+    Counterexample, InjectedBug, assert_bugs_are_caught, assert_finds_only_bugs, find,
+};
+pub use self::faults::{Fault, FaultKind, NemesisConfig};
 pub use self::history::{Call, History, Outcome};
-pub use self::judgement::{Judgement, Violation};
 pub use self::load::Load;
 pub use self::observation::{Condition, Mark, NodeLine};
 pub use self::report::{html, is_history, is_report, json_lines};
-pub use self::run::{Options, Progress, Proof, Site, run};
-pub use self::simulated::{ChangeEffects, Defect, Model, Run, persist_last, simulate};
-pub use self::story::{Finding, Flaw, assert_finds_only_flaws, assert_flaws_are_caught, find};
+pub use self::request_response::{cut, respond_to_each, simulate_service, swap_responses};
+pub use self::run::{Cluster, Options, Progress, TestRun, run};
+pub use self::simulated::{ChangeEffects, Model, Mutation, Run, persist_last, simulate};
 
 /// The work of one client, which ends when [`Client::next`] returns false.
 pub type Work = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;
@@ -54,11 +56,11 @@ pub struct Workload {
     /// read what all nodes have. Its calls belong to the history.
     pub finish: Option<fn(Client) -> Work>,
     /// Judges the complete history. It must not depend on time or chance.
-    pub judge: fn(&History) -> Vec<Judgement>,
+    pub judge: fn(&History) -> Vec<CheckResult>,
     /// Which faults the system promises to survive.
-    pub faults: Faults,
+    pub faults: NemesisConfig,
     /// Rules of the algorithm that can be broken in the simulator, at least three.
-    pub flaws: &'static [Flaw],
+    pub bugs: &'static [InjectedBug],
 }
 
 impl Debug for Workload {

@@ -13,8 +13,8 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use crate::check_result::{CheckResult, Violation};
 use crate::history::Recorder;
-use crate::judgement::{Judgement, Violation};
 
 /// The most events of all nodes.
 const MARKS_LIMIT: usize = 20_000;
@@ -151,12 +151,12 @@ impl Observer {
     }
 
     /// The guarantees on what was observed, the conditions of the nodes, and their events.
-    pub(crate) fn finish(self) -> (Vec<Judgement>, Vec<NodeLine>, Vec<Mark>) {
+    pub(crate) fn finish(self) -> (Vec<CheckResult>, Vec<NodeLine>, Vec<Mark>) {
         let mut observed = lock(&self.observed);
         observed.checker.tick(now());
-        let judgements = observed.checker.all().into_iter().map(judgement).collect();
+        let results = observed.checker.all().into_iter().map(result).collect();
         let nodes = observed.nodes.drain(..).map(|node| node.line).collect();
-        (judgements, nodes, std::mem::take(&mut observed.marks))
+        (results, nodes, std::mem::take(&mut observed.marks))
     }
 }
 
@@ -212,11 +212,11 @@ impl ObservedNode {
     }
 }
 
-fn judgement(guarantee: Guarantee) -> Judgement {
+fn result(guarantee: Guarantee) -> CheckResult {
     let Guarantee { id, title, holds, checked, evidence, .. } = guarantee;
     let reason = || Violation { reason: evidence.join("\n"), calls: Vec::new() };
     let violation = (holds == Some(false)).then(reason);
-    Judgement { id, title, checked, violation }
+    CheckResult { id, title, checked, violation }
 }
 
 fn lock(observed: &Mutex<Observed>) -> MutexGuard<'_, Observed> {

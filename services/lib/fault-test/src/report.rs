@@ -7,10 +7,10 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::Workload;
-use crate::faults::Strike;
+use crate::faults::Fault;
 use crate::history::{Call, History, Outcome};
 use crate::observation::{Mark, NodeLine};
-use crate::run::{Outage, Proof};
+use crate::run::{Outage, TestRun};
 
 const PAGE: &str = include_str!("../page/report.html");
 const STYLE: &str = include_str!("../page/report.css");
@@ -28,9 +28,9 @@ struct Data<'a> {
     /// Milliseconds since 1970.
     began_ms: u64,
     ended_us: u64,
-    judgements: Vec<Verdict<'a>>,
+    results: Vec<Verdict<'a>>,
     outages: Vec<Outage>,
-    strikes: &'a [Strike],
+    faults: &'a [Fault],
     nodes: &'a [NodeLine],
     marks: &'a [Mark],
     /// The number of answered, failed and unknown calls.
@@ -54,10 +54,10 @@ struct Verdict<'a> {
 type Row<'a> = (u64, &'a str, u64, u64, usize, &'a Value, &'a Value);
 
 /// Writes the report as one HTML file.
-pub fn html(workload: &Workload, command: String, proof: &Proof) -> String {
+pub fn html(workload: &Workload, command: String, proof: &TestRun) -> String {
     let history = &proof.history;
     let step = history.calls.len().div_ceil(CALLS_LIMIT).max(1);
-    let shown_calls = proof.judgements.iter().flat_map(|judgement| &judgement.violation);
+    let shown_calls = proof.results.iter().flat_map(|result| &result.violation);
     let important: BTreeSet<_> =
         shown_calls.flat_map(|violation| &violation.calls).copied().collect();
     let is_shown = |place: &usize| {
@@ -73,13 +73,13 @@ pub fn html(workload: &Workload, command: String, proof: &Proof) -> String {
     });
     let mut counts = [0; 3];
     history.calls.iter().for_each(|call| counts[kind(&call.outcome)] += 1);
-    let judgements = proof.judgements.iter().map(|judgement| {
-        let violation = judgement.violation.as_ref();
+    let results = proof.results.iter().map(|result| {
+        let violation = result.violation.as_ref();
         let calls = violation.map_or(&[][..], |violation| &violation.calls);
         Verdict {
-            title: &judgement.title,
-            checked: judgement.checked,
-            holds: judgement.holds(),
+            title: &result.title,
+            checked: result.checked,
+            holds: result.holds(),
             reason: violation.map(|violation| violation.reason.as_str()),
             calls: calls.iter().filter_map(|place| shown.binary_search(place).ok()).collect(),
         }
@@ -91,9 +91,9 @@ pub fn html(workload: &Workload, command: String, proof: &Proof) -> String {
         command,
         began_ms: command::watch::now().saturating_sub(proof.ended_us / 1_000),
         ended_us: proof.ended_us,
-        judgements: judgements.collect(),
+        results: results.collect(),
         outages: proof.outages(),
-        strikes: &proof.strikes,
+        faults: &proof.faults,
         nodes: &proof.nodes,
         marks: &proof.marks,
         counts,

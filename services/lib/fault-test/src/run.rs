@@ -5,15 +5,15 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::client::inject::Fault;
+use chassis::client::inject::Injection;
 use chassis::platform::Signal;
 use command::{Failure, Frontend, Node, Panel};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::faults::{FaultKind, Schedule, Strike};
+use crate::check_result::{CheckResult, Violation};
+use crate::faults::{Fault, FaultKind, Schedule};
 use crate::history::{History, Recorder};
-use crate::judgement::{Judgement, Violation};
 use crate::load::Load;
 use crate::observation::{Mark, NodeLine, Observer};
 use crate::{Work, Workload};
@@ -28,7 +28,7 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 const HEAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The processes that are tested.
-pub trait Site: Send + Sync {
+pub trait Cluster: Send + Sync {
     /// The nodes, for clients.
     fn frontend(&self) -> Arc<dyn Frontend>;
 
@@ -71,13 +71,13 @@ pub enum Progress {
 
 /// The result of a proof.
 #[derive(Clone, Debug)]
-pub struct Proof {
+pub struct TestRun {
     /// What the clients did.
     pub history: History,
     /// The guarantees on the history and on the observed nodes.
-    pub judgements: Vec<Judgement>,
+    pub results: Vec<CheckResult>,
     /// The faults in their order.
-    pub strikes: Vec<Strike>,
+    pub faults: Vec<Fault>,
     /// The nodes over time.
     pub nodes: Vec<NodeLine>,
     /// The events of the nodes.
@@ -106,24 +106,24 @@ pub struct Outage {
 pub async fn run(
     workload: &Workload,
     panel: &'static Panel,
-    site: Arc<dyn Site>,
+    site: Arc<dyn Cluster>,
     options: &Options,
     tell: impl Fn(Progress),
     interrupted: impl Future<Output = ()>,
-) -> Result<Proof, Failure> {
+) -> Result<TestRun, Failure> {
     let frontend = site.frontend();
     let Options { seed, length, clients, period, ref kinds } = *options;
     let mut load = Load::start(workload, frontend.clone(), seed, clients, period);
     let recorder = load.recorder.clone();
     let observer = Observer::start(&recorder, &frontend, panel, workload.faults.is_target);
-    let mut breaker = Breaker {
+    let mut breaker = Nemesis {
         site,
         nodes: frontend.nodes(workload.faults.role),
         frontend,
         recorder: recorder.clone(),
         observer: &observer,
         tell: &tell,
-        strikes: Vec::new(),
+        faults: Vec::new(),
     };
     let failure = tokio::select! {
         () = interrupted => None,
@@ -139,14 +139,14 @@ pub async fn run(
     tell(Progress::Healed);
     let serves_again = wait_until_served(&load, clients).await;
     sleep(AFTERMATH).await;
-    let strikes = std::mem::take(&mut breaker.strikes);
+    let faults = std::mem::take(&mut breaker.faults);
     let history = load.end(workload).await?;
     let ended_us = recorder.elapsed_us();
     let (observed, nodes, marks) = observer.finish();
-    let mut judgements = (workload.judge)(&history);
-    judgements.push(serves_again);
-    judgements.extend(observed);
-    Ok(Proof { history, judgements, strikes, nodes, marks, ended_us })
+    let mut results = (workload.judge)(&history);
+    results.push(serves_again);
+    results.extend(observed);
+    Ok(TestRun { history, results, faults, nodes, marks, ended_us })
 }
 
 /// Tells the number of calls until the history is full.
@@ -158,7 +158,7 @@ async fn report_calls(recorder: &Recorder, tell: &impl Fn(Progress)) {
 }
 
 /// Waits until there were as many new answers as there are clients.
-async fn wait_until_served(load: &Load, clients: u64) -> Judgement {
+async fn wait_until_served(load: &Load, clients: u64) -> CheckResult {
     let clients = usize::try_from(clients).unwrap_or(usize::MAX);
     let is_served = timeout(RECOVERY_TIMEOUT, load.progress(clients)).await.is_ok();
     let violation = (!is_served).then(|| Violation {
@@ -169,20 +169,20 @@ async fn wait_until_served(load: &Load, clients: u64) -> Judgement {
         calls: Vec::new(),
     });
     let title = "After the faults, the system serves again";
-    Judgement::new("prove/serves-again", title, clients, violation)
+    CheckResult::new("test/serves-again", title, clients, violation)
 }
 
-struct Breaker<'a, T> {
-    site: Arc<dyn Site>,
+struct Nemesis<'a, T> {
+    site: Arc<dyn Cluster>,
     nodes: Vec<Node>,
     frontend: Arc<dyn Frontend>,
     recorder: Arc<Recorder>,
     observer: &'a Observer,
     tell: &'a T,
-    strikes: Vec<Strike>,
+    faults: Vec<Fault>,
 }
 
-impl<T: Fn(Progress)> Breaker<'_, T> {
+impl<T: Fn(Progress)> Nemesis<'_, T> {
     /// Injects one fault after another, for ever.
     async fn run(&mut self, workload: &Workload, mut schedule: Schedule) {
         let faults = &workload.faults;
@@ -198,9 +198,9 @@ impl<T: Fn(Progress)> Breaker<'_, T> {
             (self.tell)(Progress::Fault(kind, services.clone()));
             let began_us = self.recorder.elapsed_us();
             self.observer.set_faulty(&services.iter().cloned().collect());
-            let strike = Strike { kind, nodes: services, began_us, ended_us: u64::MAX };
+            let strike = Fault { kind, nodes: services, began_us, ended_us: u64::MAX };
             // Recorded first, so that an interrupted fault is healed too.
-            self.strikes.push(strike);
+            self.faults.push(strike);
             for place in chosen {
                 self.inject(kind, place, lasting, &mut schedule).await;
             }
@@ -232,7 +232,7 @@ impl<T: Fn(Progress)> Breaker<'_, T> {
 
     /// Ends the last fault, and waits until its nodes answer again.
     async fn heal(&mut self) {
-        let Some(strike) = self.strikes.last_mut().filter(|strike| strike.ended_us == u64::MAX)
+        let Some(strike) = self.faults.last_mut().filter(|strike| strike.ended_us == u64::MAX)
         else {
             return;
         };
@@ -242,7 +242,7 @@ impl<T: Fn(Progress)> Breaker<'_, T> {
             if strike.kind == FaultKind::Freeze {
                 self.site.signal(&node.service, Signal::Continue);
             }
-            let heal = Fault::Heal;
+            let heal = Injection::Heal;
             while strike.kind.is_of_messages()
                 && heal.inject(self.frontend.connector(), &node.address).await.is_err()
                 && Instant::now() < until
@@ -263,10 +263,10 @@ impl<T: Fn(Progress)> Breaker<'_, T> {
     }
 }
 
-impl Proof {
+impl TestRun {
     /// Whether no guarantee is violated.
     pub fn holds(&self) -> bool {
-        self.judgements.iter().all(|judgement| judgement.violation.is_none())
+        self.results.iter().all(|result| result.violation.is_none())
     }
 
     /// The longest time without an answer after each kind of fault.
@@ -275,10 +275,10 @@ impl Proof {
         let mut answers: Vec<_> = answered.map(|call| call.ended_us).collect();
         answers.sort_unstable();
         let mut outages = BTreeMap::new();
-        for (place, strike) in self.strikes.iter().enumerate() {
+        for (place, strike) in self.faults.iter().enumerate() {
             // After the last fault, the clients call until they are stopped.
             let end = answers.last().copied().unwrap_or(self.ended_us).max(strike.began_us);
-            let next = self.strikes.get(place + 1).map_or(end, |next| next.began_us);
+            let next = self.faults.get(place + 1).map_or(end, |next| next.began_us);
             let from = answers.partition_point(|at| *at < strike.began_us);
             let to = answers.partition_point(|at| *at < next);
             let moments = [strike.began_us].into_iter().chain(answers[from..to].iter().copied());

@@ -1,7 +1,7 @@
 //! Runs an algorithm with a broken rule in the simulator, with clients whose calls are judged like
 //! those of a real system.
 //!
-//! A [`Defect`] changes the inputs, the effects or the records of a protocol from outside, so that
+//! A [`Mutation`] changes the inputs, the effects or the records of a protocol from outside, so that
 //! the algorithm itself stays clean.
 
 use std::cell::Cell;
@@ -10,7 +10,7 @@ use std::panic::{self, AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::Duration;
 
-use protocol::{Effect, Input, NodeId, Outbox, Protocol, Ticket};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::Value;
@@ -52,12 +52,14 @@ pub trait Model: Default + 'static {
     /// history of the real system, and the request itself.
     fn request(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         random: &mut StdRng,
     ) -> (&'static str, Value, <Self::Protocol as Protocol>::Request);
 
     /// The outcome of a request, if the notice is one.
-    fn outcome(notice: &<Self::Protocol as Protocol>::Notice) -> Option<(Ticket, Outcome)>;
+    fn outcome(
+        notification: &<Self::Protocol as Protocol>::Notification,
+    ) -> Option<(RequestId, Outcome)>;
 
     /// Reads what a node has after all faults have ended, like the calls of
     /// [`Workload::finish`](crate::Workload::finish): operations, inputs and answers. The default
@@ -71,14 +73,14 @@ pub trait Model: Default + 'static {
     fn check(
         &mut self,
         _node: NodeId,
-        _notice: &<Self::Protocol as Protocol>::Notice,
+        _notice: &<Self::Protocol as Protocol>::Notification,
     ) -> Result<(), String> {
         Ok(())
     }
 
     /// Tells in plain words what a message means for its receiver, such as `n2 votes for n1 in term
     /// 5`. `None` for messages that tell no story.
-    fn tell_message(
+    fn describe_message(
         _from: NodeId,
         _to: NodeId,
         _message: &<Self::Protocol as Protocol>::Message,
@@ -87,9 +89,9 @@ pub trait Model: Default + 'static {
     }
 
     /// Tells in plain words what a notice means, such as `n1 leads in term 5`.
-    fn tell_notice(
+    fn describe_notification(
         _node: NodeId,
-        _notice: &<Self::Protocol as Protocol>::Notice,
+        _notice: &<Self::Protocol as Protocol>::Notification,
     ) -> Option<String> {
         None
     }
@@ -98,8 +100,8 @@ pub trait Model: Default + 'static {
 /// Changes the effects of a step, or their order.
 pub type ChangeEffects<P> = fn(&P, Vec<Effect<P>>) -> Vec<Effect<P>>;
 
-/// Breaks a rule of an algorithm from outside. `Defect::default()` breaks none.
-pub struct Defect<P: Protocol> {
+/// Breaks a rule of an algorithm from outside. `Mutation::default()` breaks none.
+pub struct Mutation<P: Protocol> {
     /// Changes the records that a node finds after a restart.
     pub records: fn(Vec<P::Record>) -> Vec<P::Record>,
     /// Changes an input, or drops it.
@@ -108,7 +110,7 @@ pub struct Defect<P: Protocol> {
     pub effects: ChangeEffects<P>,
 }
 
-impl<P: Protocol> Default for Defect<P> {
+impl<P: Protocol> Default for Mutation<P> {
     fn default() -> Self {
         Self {
             records: |records| records,
@@ -139,7 +141,7 @@ pub struct Run {
 
 /// What all nodes of a simulation write.
 #[derive(Debug, Default)]
-struct Diary {
+struct EventLog {
     lines: Vec<String>,
     broken: Option<String>,
 }
@@ -147,8 +149,8 @@ struct Diary {
 struct Flawed<M: Model> {
     me: NodeId,
     protocol: M::Protocol,
-    defect: Arc<Defect<M::Protocol>>,
-    diary: Arc<Mutex<Diary>>,
+    defect: Arc<Mutation<M::Protocol>>,
+    diary: Arc<Mutex<EventLog>>,
 }
 
 impl<M: Model> Debug for Flawed<M> {
@@ -158,7 +160,7 @@ impl<M: Model> Debug for Flawed<M> {
 }
 
 impl<M: Model> Flawed<M> {
-    fn diary(&self) -> MutexGuard<'_, Diary> {
+    fn diary(&self) -> MutexGuard<'_, EventLog> {
         self.diary.lock().expect("no holder panics")
     }
 }
@@ -167,7 +169,7 @@ impl<M: Model> Protocol for Flawed<M> {
     type Message = <M::Protocol as Protocol>::Message;
     type Timer = <M::Protocol as Protocol>::Timer;
     type Request = <M::Protocol as Protocol>::Request;
-    type Notice = <M::Protocol as Protocol>::Notice;
+    type Notification = <M::Protocol as Protocol>::Notification;
     type Record = <M::Protocol as Protocol>::Record;
     type View = <M::Protocol as Protocol>::View;
 
@@ -175,7 +177,7 @@ impl<M: Model> Protocol for Flawed<M> {
         let input = match input {
             Input::Start => Input::Start,
             Input::Message(from, message) => {
-                let told = M::tell_message(from, self.me, &message);
+                let told = M::describe_message(from, self.me, &message);
                 self.diary().lines.extend(told);
                 Input::Message(from, message)
             }
@@ -199,7 +201,7 @@ impl<M: Model> Protocol for Flawed<M> {
             match effect {
                 Effect::Arm(timer, after) => out.arm(timer, after),
                 Effect::Disarm(timer) => out.disarm(timer),
-                Effect::Notify(notice) => out.notify(notice),
+                Effect::Notify(notification) => out.notify(notification),
                 Effect::Persist(record) => out.persist(record),
                 Effect::Send(to, message) => out.send(to, message),
             }
@@ -232,7 +234,7 @@ fn silently<T>(work: impl FnOnce() -> T) -> T {
 }
 
 struct Pending {
-    ticket: Ticket,
+    request_id: RequestId,
     node: NodeId,
     place: usize,
     since: Duration,
@@ -241,16 +243,16 @@ struct Pending {
 struct Simulation<M: Model> {
     model: M,
     simulator: Simulator<Flawed<M>>,
-    diary: Arc<Mutex<Diary>>,
+    diary: Arc<Mutex<EventLog>>,
     run: Run,
     /// The pending request of each client, and when it makes the next one.
     clients: Vec<(Option<Pending>, Duration)>,
-    tickets: u64,
+    request_ids: u64,
 }
 
 /// Runs a system with a defect, clients and random faults. The same seed repeats the run.
-pub fn simulate<M: Model>(seed: u64, defect: Defect<M::Protocol>) -> Run {
-    let diary = Arc::<Mutex<Diary>>::default();
+pub fn simulate<M: Model>(seed: u64, defect: Mutation<M::Protocol>) -> Run {
+    let diary = Arc::<Mutex<EventLog>>::default();
     let make = {
         let (diary, defect, mut starts) = (diary.clone(), Arc::new(defect), 0);
         move |me, records: Vec<_>, seed| {
@@ -269,7 +271,7 @@ pub fn simulate<M: Model>(seed: u64, defect: Defect<M::Protocol>) -> Run {
         diary,
         run: Run::default(),
         clients: (0..CLIENTS).map(|_| (None, Duration::ZERO)).collect(),
-        tickets: 0,
+        request_ids: 0,
     };
     simulation.simulator.set_fault_profile(unstable(M::CRASH_INTERVAL));
     simulation.run_until(FAULTS_END);
@@ -344,16 +346,16 @@ impl<M: Model> Simulation<M> {
         if !self.simulator.is_up(node) {
             return;
         }
-        self.tickets += 1;
-        let ticket = Ticket(self.tickets);
-        let (operation, input, request) = self.model.request(ticket, self.simulator.random());
+        self.request_ids += 1;
+        let request_id = RequestId(self.request_ids);
+        let (operation, input, request) = self.model.request(request_id, self.simulator.random());
         let began_us = microseconds(now);
         let outcome = Outcome::Unknown("there was no answer before the end".to_owned());
         let (client_number, ended_us) = (client as u64, microseconds(END));
         let call = Call { client: client_number, operation, input, began_us, ended_us, outcome };
         let place = self.run.history.calls.len();
         self.run.history.calls.push(call);
-        self.clients[client] = (Some(Pending { ticket, node, place, since: now }), next);
+        self.clients[client] = (Some(Pending { request_id, node, place, since: now }), next);
         self.simulator.request(node, request);
     }
 
@@ -367,11 +369,13 @@ impl<M: Model> Simulation<M> {
         let diary = std::mem::take(&mut *self.diary.lock().expect("no holder panics"));
         self.run.story.extend(diary.lines.into_iter().map(|line| (now, line)));
         let mut broken = diary.broken;
-        for notice in &step.notices {
-            self.run.story.extend(M::tell_notice(node, notice).map(|line| (now, line)));
-            broken = broken.or(self.model.check(node, notice).err());
-            if let Some((ticket, outcome)) = M::outcome(notice) {
-                let is_this = |pending: &mut Pending| pending.ticket == ticket;
+        for notification in &step.notifications {
+            self.run
+                .story
+                .extend(M::describe_notification(node, notification).map(|line| (now, line)));
+            broken = broken.or(self.model.check(node, notification).err());
+            if let Some((request_id, outcome)) = M::outcome(notification) {
+                let is_this = |pending: &mut Pending| pending.request_id == request_id;
                 let mut clients = self.clients.iter_mut();
                 let ended = clients.find_map(|(pending, _)| pending.take_if(is_this));
                 if let Some(pending) = ended {

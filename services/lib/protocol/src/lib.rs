@@ -31,9 +31,9 @@ impl Display for NodeId {
 /// Identifies a request, so that the notice with its outcome can be matched to it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Ticket(pub u64);
+pub struct RequestId(pub u64);
 
-impl Debug for Ticket {
+impl Debug for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "#{}", self.0)
     }
@@ -57,7 +57,7 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// A request of a local caller.
     type Request: Debug + Send;
     /// A notification for a local caller.
-    type Notice: Debug + Send;
+    type Notification: Debug + Send;
     /// A record that must be durable before any later effect is performed.
     type Record: Clone + Debug + Send;
     /// The state that observers see, such as role, term, neighbours and queue.
@@ -96,7 +96,7 @@ impl<P: Protocol> Debug for Input<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Start => write!(f, "start"),
-            Self::Message(from, message) => write!(f, "{from:?} says {message:?}"),
+            Self::Message(from, message) => write!(f, "from {from:?} {message:?}"),
             Self::Unreachable(peer) => write!(f, "{peer:?} unreachable"),
             Self::Timeout(timer) => write!(f, "timeout {timer:?}"),
             Self::Request(request) => write!(f, "request {request:?}"),
@@ -111,7 +111,7 @@ pub enum Effect<P: Protocol> {
     /// Cancels a timer, if it is set.
     Disarm(P::Timer),
     /// Notifies a local caller.
-    Notify(P::Notice),
+    Notify(P::Notification),
     /// Makes a record durable before any later effect is performed.
     Persist(P::Record),
     /// Sends a message to a peer. Delivery is not guaranteed.
@@ -123,7 +123,7 @@ impl<P: Protocol> Debug for Effect<P> {
         match self {
             Self::Arm(timer, after) => write!(f, "arm {timer:?} {after:?}"),
             Self::Disarm(timer) => write!(f, "disarm {timer:?}"),
-            Self::Notify(notice) => write!(f, "notify {notice:?}"),
+            Self::Notify(notification) => write!(f, "notify {notification:?}"),
             Self::Persist(record) => write!(f, "persist {record:?}"),
             Self::Send(to, message) => write!(f, "to {to:?} {message:?}"),
         }
@@ -153,8 +153,8 @@ impl<P: Protocol> Outbox<P> {
     }
 
     /// Notifies a local caller.
-    pub fn notify(&mut self, notice: P::Notice) {
-        self.effects.push(Effect::Notify(notice));
+    pub fn notify(&mut self, notification: P::Notification) {
+        self.effects.push(Effect::Notify(notification));
     }
 
     /// Makes a record durable before any later effect is performed.

@@ -72,7 +72,7 @@ impl<P: Protocol> Simulator<P> {
         &mut self,
         node: NodeId,
         effect: Effect<P>,
-        notices: &mut Vec<P::Notice>,
+        notifications: &mut Vec<P::Notification>,
     ) {
         let slow = self.profile.has_slow_disks();
         let queue = &mut self.incarnation(node).disk.queue;
@@ -84,7 +84,7 @@ impl<P: Protocol> Simulator<P> {
         if waits {
             queue.push_back(effect);
         } else {
-            self.perform(node, effect, notices);
+            self.perform(node, effect, notifications);
         }
     }
 
@@ -107,17 +107,17 @@ impl<P: Protocol> Simulator<P> {
     /// crash may interrupt this.
     pub(super) fn end_sync(&mut self, node: NodeId) -> Step<P> {
         let (records, effects) = self.incarnation(node).disk.release();
-        let mut notices = Vec::new();
+        let mut notifications = Vec::new();
         for record in records {
-            self.perform(node, Effect::Persist(record), &mut notices);
+            self.perform(node, Effect::Persist(record), &mut notifications);
         }
         let whole = effects.len();
         let crash = self.crash_after_sync(node, whole);
         let kept = crash.map_or(whole, |crash| crash.kept);
         for effect in effects.into_iter().take(kept) {
-            self.perform(node, effect, &mut notices);
+            self.perform(node, effect, &mut notifications);
         }
-        self.finish_step(node, notices, whole, crash)
+        self.finish_step(node, notifications, whole, crash)
     }
 
     /// Returns the crash if one is scheduled for the end of this sync.
@@ -141,9 +141,9 @@ impl<P: Protocol> Simulator<P> {
         }
         let spared = self.random.random_range(0..=waiting);
         // Records cause no notices.
-        let mut notices = Vec::new();
+        let mut notifications = Vec::new();
         for record in records.by_ref().take(spared) {
-            self.perform(node, Effect::Persist(record), &mut notices);
+            self.perform(node, Effect::Persist(record), &mut notifications);
         }
         let torn = match (records.next(), self.tear) {
             (Some(record), Some(tear)) => tear(&record, &mut self.random),
@@ -153,7 +153,7 @@ impl<P: Protocol> Simulator<P> {
         self.counts.torn_records += parts as u64;
         self.counts.lost_records += (waiting - spared - parts) as u64;
         if let Some(torn) = torn {
-            self.perform(node, Effect::Persist(torn), &mut notices);
+            self.perform(node, Effect::Persist(torn), &mut notifications);
         }
         self.trace_fault(
             node,

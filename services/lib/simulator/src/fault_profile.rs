@@ -98,7 +98,7 @@ impl FaultProfile {
     }
 
     /// Extreme conditions, with a crash, a cut or a pause about every 300 ms.
-    pub fn stormy() -> Self {
+    pub fn harsh() -> Self {
         let spell = |between, lasting| FaultRate {
             between: Duration::from_millis(between),
             lasting: Duration::from_millis(lasting),

@@ -45,7 +45,7 @@ impl<P: Protocol> Simulator<P> {
     /// and all nodes start. Latency, duplicates, clock drift and slow disks remain.
     pub fn heal(&mut self) {
         self.set_fault_profile(self.profile.healed());
-        self.mend_every_cut();
+        self.heal_all_links();
         for node in self.members() {
             if let Some(incarnation) = self.running_mut(node) {
                 incarnation.scheduled_crash = None;
@@ -133,7 +133,7 @@ impl<P: Protocol> Simulator<P> {
     }
 
     /// Restores all links.
-    pub fn mend_every_cut(&mut self) {
+    pub fn heal_all_links(&mut self) {
         for (from, to) in self.cuts.keys().copied().collect::<Vec<_>>() {
             self.mend(from, to);
         }

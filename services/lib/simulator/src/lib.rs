@@ -8,7 +8,7 @@
 //! let mut simulator = Simulator::new(seed, (1..=3).map(NodeId), make);
 //! simulator.set_fault_profile(FaultProfile::stormy());
 //! while let Some(step) = simulator.step_until(Duration::from_secs(10)) {
-//!     // Handle `step.notices`, send requests with `simulator.request(..)`, and check the
+//!     // Handle `step.notifications`, send requests with `simulator.request(..)`, and check the
 //!     // invariants of all `simulator.nodes()`.
 //! }
 //! simulator.heal();
@@ -127,9 +127,9 @@ pub struct Step<P: Protocol> {
     pub now: Duration,
     /// The node that processed the input.
     pub node: NodeId,
-    /// Notices for local callers, in order.
-    pub notices: Vec<P::Notice>,
-    /// Whether the node crashed. `notices` happened before that.
+    /// Notifications for local callers, in order.
+    pub notifications: Vec<P::Notification>,
+    /// Whether the node crashed. `notifications` happened before that.
     pub crashed: bool,
 }
 
@@ -362,19 +362,19 @@ impl<P: Protocol> Simulator<P> {
         let crash = self.crash_within(node, &outbox);
         let whole = outbox.effects().len();
         let kept = crash.map_or(whole, |crash| crash.kept);
-        let mut notices = Vec::new();
+        let mut notifications = Vec::new();
         for effect in outbox.drain().take(kept) {
-            self.perform_or_queue(node, effect, &mut notices);
+            self.perform_or_queue(node, effect, &mut notifications);
         }
         self.outbox = outbox;
-        self.finish_step(node, notices, whole, crash)
+        self.finish_step(node, notifications, whole, crash)
     }
 
     /// Applies the crash, or starts a sync if there is none.
     fn finish_step(
         &mut self,
         node: NodeId,
-        notices: Vec<P::Notice>,
+        notifications: Vec<P::Notification>,
         whole: usize,
         crash: Option<Crash>,
     ) -> Step<P> {
@@ -385,10 +385,15 @@ impl<P: Protocol> Simulator<P> {
             }
             None => self.begin_sync(node),
         }
-        Step { now: self.now, node, notices, crashed: crash.is_some() }
+        Step { now: self.now, node, notifications, crashed: crash.is_some() }
     }
 
-    fn perform(&mut self, node: NodeId, effect: Effect<P>, notices: &mut Vec<P::Notice>) {
+    fn perform(
+        &mut self,
+        node: NodeId,
+        effect: Effect<P>,
+        notifications: &mut Vec<P::Notification>,
+    ) {
         if let Some(trace) = &mut self.trace {
             write_line(trace, trace::effect(self.now, node, &effect));
         }
@@ -404,7 +409,7 @@ impl<P: Protocol> Simulator<P> {
             Effect::Disarm(timer) => {
                 self.incarnation(node).timers.remove(&timer);
             }
-            Effect::Notify(notice) => notices.push(notice),
+            Effect::Notify(notification) => notifications.push(notification),
             Effect::Persist(record) => self.member(node).records.push(record),
             Effect::Send(to, message) => self.send(node, to, message),
         }

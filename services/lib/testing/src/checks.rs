@@ -70,21 +70,21 @@ impl Stage {
 
     /// Asserts that the guarantee was judged and holds.
     #[track_caller]
-    pub fn assert_holds(&mut self, id: &str) {
+    pub fn assert_passed(&mut self, id: &str) {
         let guarantee = self.guarantee(id);
         assert_eq!(guarantee.holds, Some(true), "{guarantee:?}");
     }
 
     /// Asserts that nothing was judged.
     #[track_caller]
-    pub fn assert_unjudged(&mut self, id: &str) {
+    pub fn assert_inconclusive(&mut self, id: &str) {
         let guarantee = self.guarantee(id);
         assert_eq!((guarantee.holds, guarantee.checked), (None, 0), "{guarantee:?}");
     }
 
     /// Asserts that the guarantee is violated, with evidence that contains all of these words.
     #[track_caller]
-    pub fn assert_broken(&mut self, id: &str, words: &[&str]) {
+    pub fn assert_failed(&mut self, id: &str, words: &[&str]) {
         let guarantee = self.guarantee(id);
         assert_eq!(guarantee.holds, Some(false), "{guarantee:?}");
         let has = |text: &String| words.iter().all(|word| text.contains(word));
@@ -93,7 +93,7 @@ impl Stage {
 
     /// Asserts that no guarantee is violated.
     #[track_caller]
-    pub fn assert_nothing_broken(&mut self) {
+    pub fn assert_none_failed(&mut self) {
         let broken = self.checker.all().into_iter().filter(|it| it.holds == Some(false));
         assert_eq!(broken.collect::<Vec<_>>(), []);
     }

@@ -50,7 +50,7 @@ impl Process {
         variables: impl IntoIterator<Item = (impl AsRef<OsStr>, impl AsRef<OsStr>)>,
     ) -> Self {
         let mut command = Command::new(binary);
-        command.env_clear().env("CHASSIS_TIED", "on").envs(variables);
+        command.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on").envs(variables);
         Self::run(command).expect("the binary is built")
     }
 

@@ -37,7 +37,7 @@ static PACKAGES: LazyLock<Vec<Value>> = LazyLock::new(|| {
 static SYSTEMS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let catalog = PACKAGES.iter().find(|package| package["name"] == "catalog").expect("a catalog");
     let names = dependencies(catalog).map(|dependency| text(&dependency["name"]));
-    names.filter(|name| !["chassis", "command", "prove"].contains(name)).collect()
+    names.filter(|name| !["chassis", "command", "fault-test"].contains(name)).collect()
 });
 
 /// The system whose folder contains this path.

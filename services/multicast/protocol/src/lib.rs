@@ -165,9 +165,9 @@ impl Multicast {
     fn send(&mut self, post: Post, out: &mut Outbox<Self>) {
         let id = (post.author, post.number);
         if self.was_delivered(id) {
-            out.notify(Notice::Confirmed(id.0, id.1));
+            out.notify(Notification::Confirmed(id.0, id.1));
         } else if self.queue.len() >= QUEUE_LIMIT || post.size() > POST_LIMIT {
-            out.notify(Notice::Rejected(id.0, id.1));
+            out.notify(Notification::Rejected(id.0, id.1));
         } else if self.unanswered.insert(id) {
             self.queue.push_back(post);
             out.arm(Timer::Flush, Duration::ZERO);
@@ -177,7 +177,7 @@ impl Multicast {
     fn set_phase(&mut self, phase: Phase, out: &mut Outbox<Self>) {
         if self.phase != phase {
             self.phase = phase;
-            out.notify(Notice::Changed(phase));
+            out.notify(Notification::Changed(phase));
         }
     }
 
@@ -241,7 +241,7 @@ impl Protocol for Multicast {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Notice;
+    type Notification = Notification;
     type Record = ();
     type View = State;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox};
 
 use crate::vocabulary::{
-    Batch, Clock, Heard, LastPost, Message, Notice, Packet, Post, Stamp, Timer,
+    Batch, Clock, Heard, LastPost, Message, Notification, Packet, Post, Stamp, Timer,
 };
 use crate::{Multicast, POST_LIMIT};
 
@@ -163,7 +163,7 @@ impl Multicast {
             batch.posts = new.map(|(post, _)| post.clone()).collect();
         }
         self.history.push(batch.clone());
-        out.notify(Notice::Delivered(batch));
+        out.notify(Notification::Delivered(batch));
         if stamp.sender == self.config.me {
             for post in posts.iter() {
                 self.confirm((post.author, post.number), out);
@@ -196,7 +196,7 @@ impl Multicast {
     /// Answers a local post that was delivered, unless it has its answer.
     pub(crate) fn confirm(&mut self, post: (u64, u64), out: &mut Outbox<Self>) {
         if self.unanswered.remove(&post) {
-            out.notify(Notice::Confirmed(post.0, post.1));
+            out.notify(Notification::Confirmed(post.0, post.1));
         }
     }
 
@@ -204,7 +204,7 @@ impl Multicast {
     pub(crate) fn reject_unanswered(&mut self, out: &mut Outbox<Self>) {
         self.queue.clear();
         while let Some((author, number)) = self.unanswered.pop_first() {
-            out.notify(Notice::Rejected(author, number));
+            out.notify(Notification::Rejected(author, number));
         }
     }
 }

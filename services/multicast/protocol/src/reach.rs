@@ -7,7 +7,7 @@ use protocol::{NodeId, Outbox};
 
 use crate::Multicast;
 use crate::views::View;
-use crate::vocabulary::{Incarnations, Notice, Phase, ViewId};
+use crate::vocabulary::{Incarnations, Notification, Phase, ViewId};
 
 /// What another node has said.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl Multicast {
     fn rejoin(&mut self, out: &mut Outbox<Self>) {
         (self.view, self.promised, self.change) = (View::NONE, ViewId::NONE, None);
         self.pending.clear();
-        out.notify(Notice::Replaced);
+        out.notify(Notification::Replaced);
         self.set_phase(Phase::Joining, out);
         self.reject_unanswered(out);
     }

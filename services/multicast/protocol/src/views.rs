@@ -16,7 +16,7 @@ use protocol::{NodeId, Outbox};
 
 use crate::Multicast;
 use crate::vocabulary::{
-    Batch, Clock, DoViewChange, Incarnations, Message, Notice, Phase, Stamp, StartView,
+    Batch, Clock, DoViewChange, Incarnations, Message, Notification, Phase, Stamp, StartView,
     StartViewChange, Timer, ViewId,
 };
 
@@ -258,12 +258,12 @@ impl Multicast {
         }
         if self.history.last() < start.after {
             self.history.restart(start.after);
-            out.notify(Notice::Skipped(start.after));
+            out.notify(Notification::Skipped(start.after));
         }
         for batch in start.history {
             if self.history.last() < batch.stamp {
                 self.history.push(batch.clone());
-                out.notify(Notice::Delivered(batch));
+                out.notify(Notification::Delivered(batch));
             }
         }
         self.authors = start.authors;

@@ -250,13 +250,13 @@ pub enum Timer {
 /// A request of a local author.
 #[derive(Debug)]
 pub enum Request {
-    /// Multicasts a post. [`Notice::Confirmed`] or [`Notice::Rejected`] follows.
+    /// Multicasts a post. [`Notification::Confirmed`] or [`Notification::Rejected`] follows.
     Send(Post),
 }
 
 /// A notification for the local process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum Notification {
     /// The next batch in the total order. Repeated posts have been removed, so it may be empty.
     Delivered(Batch),
     /// This node was away for too long and cannot get the batches up to this one.

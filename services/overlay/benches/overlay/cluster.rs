@@ -46,7 +46,7 @@ pub(super) fn start_ours(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::R
         .envs(env::vars().filter(|(name, _)| name.starts_with("OTEL_")))
         .env("OVERLAY_ID", id)
         .env("OVERLAY_ADDRESSES", all.collect::<Vec<_>>().join(","))
-        .env("CHASSIS_TIED", "on");
+        .env("ENSEMBLE_EXIT_WITH_PARENT", "on");
     Process::start(id, command)
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
     let mut peer = Peer::Health { address }.start()?;
     peer.serving(address, Duration::ZERO).await?;
     tokio::time::sleep(SETTLING).await;
-    let used = usage::processor_percent(&cluster.processes, pace.idle).await?;
+    let used = usage::cpu_percent(&cluster.processes, pace.idle).await?;
     let memory = usage::largest_memory(&cluster.processes)?.resident;
     let peer = usage::memory(peer.pid())?.resident;
     let memory = Figure::new("largest process: resident", "MiB", memory);

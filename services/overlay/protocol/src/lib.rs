@@ -38,7 +38,7 @@ pub use self::work::{
     Detour, Missing, Operation, Part, Piece, Product, Range, Reason, Report, Task, Team, Teams,
     Visit, WordCount,
 };
-use protocol::{Input, NodeId, Outbox, Protocol, Ticket};
+use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 
 /// Rejecting a request costs half as much as serving it, so early retries would slow down other
 /// clients.
@@ -68,7 +68,7 @@ pub enum Message {
     /// Requests work.
     Question {
         /// Identifies the request.
-        ticket: Ticket,
+        request_id: RequestId,
         /// The work.
         task: Task,
         /// The processes that it has passed, the sender last.
@@ -77,12 +77,12 @@ pub enum Message {
     /// Answers a question.
     Answer {
         /// The ticket of the question.
-        ticket: Ticket,
+        request_id: RequestId,
         /// The result, or why there is none.
         outcome: Result<Report, Reason>,
     },
     /// Cancels a request.
-    Cancel(Ticket),
+    Cancel(RequestId),
     /// A heartbeat.
     Heartbeat {
         /// Whether the sender has recently received messages from the receiver. This detects links
@@ -97,11 +97,13 @@ pub enum Message {
 impl Debug for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Question { ticket, task, hops } => {
-                write!(f, "Question({ticket:?}, {task:?}, {hops:?})")
+            Self::Question { request_id, task, hops } => {
+                write!(f, "Question({request_id:?}, {task:?}, {hops:?})")
             }
-            Self::Answer { ticket, outcome } => write!(f, "Answer({ticket:?}, {outcome:?})"),
-            Self::Cancel(ticket) => write!(f, "Cancel({ticket:?})"),
+            Self::Answer { request_id, outcome } => {
+                write!(f, "Answer({request_id:?}, {outcome:?})")
+            }
+            Self::Cancel(request_id) => write!(f, "Cancel({request_id:?})"),
             Self::Heartbeat { hears_you } => write!(f, "Heartbeat {{ hears_you: {hears_you} }}"),
             Self::Leaving => f.write_str("Leaving"),
         }
@@ -114,33 +116,33 @@ pub enum Timer {
     /// Send heartbeats and check those of the neighbours.
     Heartbeat,
     /// The time limit of a request has passed.
-    Expire(Ticket),
+    Expire(RequestId),
 }
 
 /// A request of a local caller, with a ticket that the caller chose.
 #[derive(Debug)]
 pub enum Request {
     /// Forwards a task that has passed these processes.
-    Forward(Ticket, Task, Vec<NodeId>),
+    Forward(RequestId, Task, Vec<NodeId>),
     /// Cancels the request with this ticket.
-    Cancel(Ticket),
+    Cancel(RequestId),
     /// Notifies the neighbours that this process stops, so that they send no more requests.
     Leave,
-    /// The result of the work in [`Notice::Work`].
-    Worked(Ticket, Product),
+    /// The result of the work in [`Notification::Work`].
+    Worked(RequestId, Product),
 }
 
 /// A notification for a local caller.
 #[derive(Debug)]
-pub enum Notice {
+pub enum Notification {
     /// The result of a request.
-    Answered(Ticket, Report),
+    Answered(RequestId, Report),
     /// The request was rejected because of a limit. Retry after this time.
-    Refused(Ticket, Duration),
+    Refused(RequestId, Duration),
     /// The request expired before any work was done.
-    Expired(Ticket),
+    Expired(RequestId),
     /// Process this part, and return the result with [`Request::Worked`].
-    Work(Ticket, Operation, Part),
+    Work(RequestId, Operation, Part),
     /// An event for observers.
     Event(Event),
 }
@@ -206,14 +208,14 @@ pub struct Totals {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Caller {
-    Local(Ticket),
-    Peer(NodeId, Ticket),
+    Local(RequestId),
+    Peer(NodeId, RequestId),
 }
 
 /// A queued request.
 #[derive(Debug)]
 struct Waiting {
-    ticket: Ticket,
+    request_id: RequestId,
     caller: Caller,
     task: Task,
     hops: Vec<NodeId>,
@@ -242,7 +244,7 @@ struct Flight {
 #[derive(Debug)]
 struct Asked {
     peer: NodeId,
-    ticket: Ticket,
+    request_id: RequestId,
     range: Range,
     outcome: Option<Result<Report, Reason>>,
 }
@@ -270,11 +272,11 @@ pub struct Overlay {
     topology: Topology,
     neighbours: BTreeMap<NodeId, Neighbour>,
     waiting: VecDeque<Waiting>,
-    flights: BTreeMap<Ticket, Flight>,
+    flights: BTreeMap<RequestId, Flight>,
     /// The request of each caller, to detect duplicates and to find cancelled requests.
-    callers: BTreeMap<Caller, Ticket>,
+    callers: BTreeMap<Caller, RequestId>,
     /// The active request that each request to a neighbour belongs to.
-    questions: BTreeMap<Ticket, Ticket>,
+    questions: BTreeMap<RequestId, RequestId>,
     next: u64,
     leaving: bool,
     /// Whether the queue has been full and is still more than half full.
@@ -287,7 +289,7 @@ impl Protocol for Overlay {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Notice;
+    type Notification = Notification;
     type Record = std::convert::Infallible;
     type View = View;
 
@@ -301,16 +303,20 @@ impl Protocol for Overlay {
             Input::Message(from, message) => self.receive(from, message, out),
             Input::Unreachable(peer) => self.mark_lost(peer, out),
             Input::Timeout(Timer::Heartbeat) => self.check_heartbeats(out),
-            Input::Timeout(Timer::Expire(ticket)) => self.expire(ticket, out),
-            Input::Request(Request::Forward(ticket, task, hops)) => {
-                self.admit(Caller::Local(ticket), task, hops, out);
+            Input::Timeout(Timer::Expire(request_id)) => self.expire(request_id, out),
+            Input::Request(Request::Forward(request_id, task, hops)) => {
+                self.admit(Caller::Local(request_id), task, hops, out);
             }
-            Input::Request(Request::Cancel(ticket)) => self.cancel(Caller::Local(ticket), out),
+            Input::Request(Request::Cancel(request_id)) => {
+                self.cancel(Caller::Local(request_id), out)
+            }
             Input::Request(Request::Leave) => {
                 self.leaving = true;
                 self.send_heartbeats(out);
             }
-            Input::Request(Request::Worked(ticket, product)) => self.worked(ticket, product, out),
+            Input::Request(Request::Worked(request_id, product)) => {
+                self.worked(request_id, product, out)
+            }
         }
         self.start_queued(out);
         self.assert_invariants();
@@ -336,7 +342,7 @@ impl Protocol for Overlay {
 }
 
 impl Overlay {
-    /// Creates the state of a new process. Tickets start at a random number, so that responses to
+    /// Creates the state of a new process. RequestIds start at a random number, so that responses to
     /// an earlier incarnation are ignored.
     ///
     /// # Panics
@@ -375,9 +381,9 @@ impl Overlay {
         self.neighbours.get(&peer).is_some_and(|known| known.availability == Availability::Alive)
     }
 
-    fn ticket(&mut self) -> Ticket {
+    fn request_id(&mut self) -> RequestId {
         self.next = self.next.wrapping_add(1);
-        Ticket(self.next)
+        RequestId(self.next)
     }
 
     // Heartbeats.
@@ -418,21 +424,23 @@ impl Overlay {
                 if neighbour.availability == Availability::Alive => {}
             Message::Heartbeat { hears_you: true } => {
                 neighbour.availability = Availability::Alive;
-                out.notify(Notice::Event(Event::Found(from)));
+                out.notify(Notification::Event(Event::Found(from)));
                 // It may still count this process as lost.
                 self.send_heartbeat(from, out);
             }
             Message::Leaving if neighbour.availability == Availability::Alive => {
                 neighbour.availability = Availability::Leaving;
-                out.notify(Notice::Event(Event::Left(from)));
+                out.notify(Notification::Event(Event::Left(from)));
             }
             Message::Leaving => (),
             Message::Heartbeat { hears_you: false } => self.mark_lost(from, out),
-            Message::Question { ticket, task, hops } => {
-                self.admit(Caller::Peer(from, ticket), task, hops, out);
+            Message::Question { request_id, task, hops } => {
+                self.admit(Caller::Peer(from, request_id), task, hops, out);
             }
-            Message::Answer { ticket, outcome } => self.answered(from, ticket, outcome, out),
-            Message::Cancel(ticket) => self.cancel(Caller::Peer(from, ticket), out),
+            Message::Answer { request_id, outcome } => {
+                self.answered(from, request_id, outcome, out)
+            }
+            Message::Cancel(request_id) => self.cancel(Caller::Peer(from, request_id), out),
         }
     }
 
@@ -446,18 +454,18 @@ impl Overlay {
             return;
         }
         neighbour.availability = Availability::Lost;
-        out.notify(Notice::Event(Event::Lost(peer)));
+        out.notify(Notification::Event(Event::Lost(peer)));
         let asked: Vec<_> = self
             .flights
             .values()
             .flat_map(|flight| &flight.asked)
             .filter(|asked| asked.peer == peer && asked.outcome.is_none())
-            .map(|asked| asked.ticket)
+            .map(|asked| asked.request_id)
             .collect();
-        for ticket in asked {
+        for request_id in asked {
             // The neighbour may be alive, with only its responses lost.
-            out.send(peer, Message::Cancel(ticket));
-            self.answered(peer, ticket, Err(Reason::Unreachable), out);
+            out.send(peer, Message::Cancel(request_id));
+            self.answered(peer, request_id, Err(Reason::Unreachable), out);
         }
     }
 
@@ -483,21 +491,21 @@ impl Overlay {
             self.reply(caller, Err(Reason::Late), out);
             return;
         }
-        let ticket = self.ticket();
+        let request_id = self.request_id();
         let arrived = self.now;
         let expires = arrived.saturating_add(reserve_response_time(task.budget));
-        let waiting = Waiting { ticket, caller, task, hops, arrived, expires };
+        let waiting = Waiting { request_id, caller, task, hops, arrived, expires };
         if self.flights.len() < self.config.active_limit {
-            out.arm(Timer::Expire(ticket), expires - arrived);
-            self.callers.insert(caller, ticket);
+            out.arm(Timer::Expire(request_id), expires - arrived);
+            self.callers.insert(caller, request_id);
             self.begin(waiting, out);
         } else if self.waiting.len() < self.queue_limit() && self.fits_in_queue(&waiting) {
-            out.arm(Timer::Expire(ticket), expires - arrived);
-            self.callers.insert(caller, ticket);
+            out.arm(Timer::Expire(request_id), expires - arrived);
+            self.callers.insert(caller, request_id);
             self.waiting.push_back(waiting);
             if self.waiting.len() == self.queue_limit() && !self.was_full {
                 self.was_full = true;
-                out.notify(Notice::Event(Event::Full));
+                out.notify(Notification::Event(Event::Full));
             }
         } else {
             self.totals.refused += 1;
@@ -523,23 +531,27 @@ impl Overlay {
             own: None,
             report: Report::default(),
         };
-        let ticket = waiting.ticket;
+        let request_id = waiting.request_id;
         if self.role() != Role::Worker {
             self.ask(waiting, &mut flight, out);
         } else {
             flight.own = Some(waiting.task.part.range());
             if waiting.task.operation != Operation::Process {
                 flight.pending = 1;
-                out.notify(Notice::Work(ticket, waiting.task.operation, waiting.task.part));
+                out.notify(Notification::Work(
+                    request_id,
+                    waiting.task.operation,
+                    waiting.task.part,
+                ));
             }
         }
-        self.flights.insert(ticket, flight);
-        self.respond_if_complete(ticket, out);
+        self.flights.insert(request_id, flight);
+        self.respond_if_complete(request_id, out);
     }
 
     /// Splits a task among the neighbours that serve it.
     fn ask(&mut self, waiting: Waiting, flight: &mut Flight, out: &mut Outbox<Self>) {
-        let Waiting { ticket, task, mut hops, expires, .. } = waiting;
+        let Waiting { request_id, task, mut hops, expires, .. } = waiting;
         let alive = |id| self.is_alive(id);
         let plan = self.topology.plan(self.config.me, task.teams, &hops, task.detour, alive);
         flight.report.missing = plan.missing;
@@ -551,12 +563,12 @@ impl Overlay {
             if part.bytes.is_empty() && !task.part.bytes.is_empty() {
                 continue;
             }
-            let question = self.ticket();
-            self.questions.insert(question, ticket);
+            let question = self.request_id();
+            self.questions.insert(question, request_id);
             let range = part.range();
-            flight.asked.push(Asked { peer, ticket: question, range, outcome: None });
+            flight.asked.push(Asked { peer, request_id: question, range, outcome: None });
             let task = Task { teams, part, budget: expires - self.now, ..task };
-            out.send(peer, Message::Question { ticket: question, task, hops: hops.clone() });
+            out.send(peer, Message::Question { request_id: question, task, hops: hops.clone() });
         }
         flight.pending = flight.asked.len();
         if flight.asked.is_empty() && task.operation != Operation::Process {
@@ -580,17 +592,18 @@ impl Overlay {
     fn answered(
         &mut self,
         from: NodeId,
-        question: Ticket,
+        question: RequestId,
         outcome: Result<Report, Reason>,
         out: &mut Outbox<Self>,
     ) {
         let flight = self.questions.get(&question).copied();
-        let flight = flight.and_then(|ticket| Some((ticket, self.flights.get_mut(&ticket)?)));
-        let asked = flight.and_then(|(ticket, flight)| {
-            let asked = flight.asked.iter_mut().find(|asked| asked.ticket == question)?;
-            (asked.peer == from).then_some((ticket, asked, &mut flight.pending))
+        let flight =
+            flight.and_then(|request_id| Some((request_id, self.flights.get_mut(&request_id)?)));
+        let asked = flight.and_then(|(request_id, flight)| {
+            let asked = flight.asked.iter_mut().find(|asked| asked.request_id == question)?;
+            (asked.peer == from).then_some((request_id, asked, &mut flight.pending))
         });
-        let Some((ticket, asked, pending)) = asked else {
+        let Some((request_id, asked, pending)) = asked else {
             // The response is late, duplicate, or from the wrong neighbour.
             self.totals.ignored += 1;
             return;
@@ -598,11 +611,11 @@ impl Overlay {
         asked.outcome = Some(outcome);
         *pending -= 1;
         self.questions.remove(&question);
-        self.respond_if_complete(ticket, out);
+        self.respond_if_complete(request_id, out);
     }
 
-    fn worked(&mut self, ticket: Ticket, product: Product, out: &mut Outbox<Self>) {
-        let Some(flight) = self.flights.get_mut(&ticket) else {
+    fn worked(&mut self, request_id: RequestId, product: Product, out: &mut Outbox<Self>) {
+        let Some(flight) = self.flights.get_mut(&request_id) else {
             // The request was cancelled or has expired.
             self.totals.ignored += 1;
             return;
@@ -610,13 +623,13 @@ impl Overlay {
         assert_eq!(flight.pending, 1, "a worker waits for its own work alone");
         flight.pending = 0;
         flight.report.produce(product);
-        self.respond_if_complete(ticket, out);
+        self.respond_if_complete(request_id, out);
     }
 
-    fn respond_if_complete(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
-        if self.flights.get(&ticket).is_some_and(|flight| flight.pending == 0) {
-            let flight = self.flights.remove(&ticket).expect("it is there");
-            out.disarm(Timer::Expire(ticket));
+    fn respond_if_complete(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
+        if self.flights.get(&request_id).is_some_and(|flight| flight.pending == 0) {
+            let flight = self.flights.remove(&request_id).expect("it is there");
+            out.disarm(Timer::Expire(request_id));
             self.callers.remove(&flight.caller);
             let caller = flight.caller;
             self.totals.answered += 1;
@@ -636,7 +649,7 @@ impl Overlay {
                 self.begin(waiting, out);
             } else {
                 // The timer is late because the process was paused.
-                out.disarm(Timer::Expire(waiting.ticket));
+                out.disarm(Timer::Expire(waiting.request_id));
                 self.reject_expired(waiting, out);
             }
         }
@@ -678,16 +691,19 @@ impl Overlay {
 
     fn reply(&mut self, to: Caller, outcome: Result<Report, Reason>, out: &mut Outbox<Self>) {
         match (to, outcome) {
-            (Caller::Peer(peer, ticket), outcome) => {
-                out.send(peer, Message::Answer { ticket, outcome });
+            (Caller::Peer(peer, request_id), outcome) => {
+                out.send(peer, Message::Answer { request_id, outcome });
             }
-            (Caller::Local(ticket), Ok(report)) => out.notify(Notice::Answered(ticket, report)),
-            (Caller::Local(ticket), Err(Reason::Busy)) => {
-                out.notify(Notice::Refused(ticket, self.retry_after()));
+            (Caller::Local(request_id), Ok(report)) => {
+                out.notify(Notification::Answered(request_id, report))
             }
-            (Caller::Local(ticket), Err(Reason::Late | Reason::Unreachable | Reason::Visited)) => {
-                out.notify(Notice::Expired(ticket))
+            (Caller::Local(request_id), Err(Reason::Busy)) => {
+                out.notify(Notification::Refused(request_id, self.retry_after()));
             }
+            (
+                Caller::Local(request_id),
+                Err(Reason::Late | Reason::Unreachable | Reason::Visited),
+            ) => out.notify(Notification::Expired(request_id)),
         }
     }
 
@@ -704,17 +720,17 @@ impl Overlay {
     // Expired and cancelled requests.
 
     /// Ends an expired request: a queued one fails, and an active one returns its partial result.
-    fn expire(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
-        if let Some(flight) = self.flights.get_mut(&ticket) {
+    fn expire(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
+        if let Some(flight) = self.flights.get_mut(&request_id) {
             if flight.own.is_some() {
                 // Our own result is late, so this process counts as missing.
                 let (process, part) = (self.config.me, flight.own.take());
                 flight.report.missing.push(Missing { process, reason: Reason::Late, part });
             }
             flight.pending = 0;
-            self.cancel_pending(ticket, out);
-            self.respond_if_complete(ticket, out);
-        } else if let Some(index) = self.waiting.iter().position(|w| w.ticket == ticket) {
+            self.cancel_pending(request_id, out);
+            self.respond_if_complete(request_id, out);
+        } else if let Some(index) = self.waiting.iter().position(|w| w.request_id == request_id) {
             let waiting = self.waiting.remove(index).expect("it is there");
             self.reject_expired(waiting, out);
         }
@@ -727,24 +743,24 @@ impl Overlay {
     }
 
     fn cancel(&mut self, caller: Caller, out: &mut Outbox<Self>) {
-        let Some(ticket) = self.callers.remove(&caller) else {
+        let Some(request_id) = self.callers.remove(&caller) else {
             // The request was already answered.
             self.totals.ignored += 1;
             return;
         };
         self.totals.cancelled += 1;
-        out.disarm(Timer::Expire(ticket));
-        self.waiting.retain(|waiting| waiting.ticket != ticket);
-        self.cancel_pending(ticket, out);
-        self.flights.remove(&ticket);
+        out.disarm(Timer::Expire(request_id));
+        self.waiting.retain(|waiting| waiting.request_id != request_id);
+        self.cancel_pending(request_id, out);
+        self.flights.remove(&request_id);
     }
 
     /// Cancels all pending requests to neighbours.
-    fn cancel_pending(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
-        let Some(flight) = self.flights.get(&ticket) else { return };
+    fn cancel_pending(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
+        let Some(flight) = self.flights.get(&request_id) else { return };
         for asked in flight.asked.iter().filter(|asked| asked.outcome.is_none()) {
-            self.questions.remove(&asked.ticket);
-            out.send(asked.peer, Message::Cancel(asked.ticket));
+            self.questions.remove(&asked.request_id);
+            out.send(asked.peer, Message::Cancel(asked.request_id));
         }
     }
 

@@ -170,7 +170,7 @@ pub(crate) fn response(
 #[cfg(test)]
 mod tests {
     use overlay_protocol::{Task, Teams};
-    use protocol::{Ticket, Trace};
+    use protocol::{RequestId, Trace};
 
     use super::*;
 
@@ -190,7 +190,7 @@ mod tests {
             let (teams, detour, trace) = (Teams::BOTH, true, Trace::default());
             let task = Task { operation, teams, detour, part, budget: Duration::MAX, trace };
             let mut message =
-                Message::Question { ticket: Ticket(1), task, hops: vec![NodeId(hop)] };
+                Message::Question { request_id: RequestId(1), task, hops: vec![NodeId(hop)] };
             let checked = check(&mut message, &Topology::two_hosts());
             let Message::Question { task, .. } = message else { unreachable!() };
             assert_eq!(task.budget, BUDGET_LIMIT);
@@ -209,7 +209,10 @@ mod tests {
             let (queued, total) = (Duration::ZERO, Duration::ZERO);
             let visit = Visit { process, asked_by: None, queued, total, part: None };
             let outcome = Ok(Report { visits: vec![visit], ..Report::default() });
-            check(&mut Message::Answer { ticket: Ticket(1), outcome }, &Topology::two_hosts())
+            check(
+                &mut Message::Answer { request_id: RequestId(1), outcome },
+                &Topology::two_hosts(),
+            )
         };
         assert_eq!(answer(NodeId(6)), Ok(()));
         assert_eq!(answer(NodeId(7)), Err("it names an unknown process"));

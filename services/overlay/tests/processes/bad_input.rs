@@ -35,10 +35,10 @@ async fn invalid_settings_are_named_with_a_remedy() {
         ('A', [("OVERLAY_QUEUE_LIMIT", "many")], "OVERLAY_QUEUE_LIMIT=many"),
         ('A', [("OVERLAY_ADDRESSES", "A")], "expected ID=HOST:PORT"),
         ('A', [("OVERLAY_CONFIG", "/nowhere.json")], "/nowhere.json"),
-        ('A', [("CHASSIS_LISTEN", "203.0.113.1:1")], "set CHASSIS_TLS_DIR"),
-        ('A', [("CHASSIS_TLS_DIR", "/nowhere")], "tls.crt"),
-        ('A', [("CHASSIS_LOG", "overlay=loud")], "CHASSIS_LOG"),
-        ('A', [("CHASSIS_THREADS", "0")], "CHASSIS_THREADS=0"),
+        ('A', [("ENSEMBLE_LISTEN", "203.0.113.1:1")], "set ENSEMBLE_TLS_DIR"),
+        ('A', [("ENSEMBLE_TLS_DIR", "/nowhere")], "tls.crt"),
+        ('A', [("ENSEMBLE_LOG", "overlay=loud")], "ENSEMBLE_LOG"),
+        ('A', [("ENSEMBLE_THREADS", "0")], "ENSEMBLE_THREADS=0"),
         ('A', [("OVERLAY_PATIENCE_MS", "1")], "OVERLAY_PATIENCE_MS=1"),
     ] {
         let mut all = vec![("OVERLAY_ADDRESSES", "A=127.0.0.1:1,C=127.0.0.1:2")];
@@ -151,7 +151,7 @@ async fn a_deadline_in_the_call_itself_is_kept() {
 
 #[tokio::test]
 async fn a_request_that_never_comes_whole_is_given_up() {
-    let mut cluster = Cluster::start(&[("CHASSIS_GRACE_MS", "60000")]).await;
+    let mut cluster = Cluster::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
     let mut client = tonic::client::Grpc::new(cluster.channel('A').await);
     client.ready().await.unwrap();
     let nothing = tonic::Request::new(tokio_stream::pending::<Request>());

@@ -69,7 +69,7 @@ impl Cluster {
         self.processes.remove(&id);
         let mut variables = self.variables.clone();
         if let Some(folder) = &self.tls {
-            variables.push(("CHASSIS_TLS_DIR", folder.join(id.to_string()).display().to_string()));
+            variables.push(("ENSEMBLE_TLS_DIR", folder.join(id.to_string()).display().to_string()));
         }
         self.processes.insert(id, start(id, &variables));
     }
@@ -78,9 +78,9 @@ impl Cluster {
     /// With `optional` they also accept clear text.
     pub(crate) fn secure(&mut self, folder: &Path, optional: bool) {
         self.tls = Some(folder.to_owned());
-        self.variables.retain(|(name, _)| *name != "CHASSIS_TLS_OPTIONAL");
+        self.variables.retain(|(name, _)| *name != "ENSEMBLE_TLS_OPTIONAL");
         let switch = if optional { "on" } else { "off" };
-        self.variables.push(("CHASSIS_TLS_OPTIONAL", switch.to_owned()));
+        self.variables.push(("ENSEMBLE_TLS_OPTIONAL", switch.to_owned()));
     }
 
     /// Kills a process.

@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, PATIENCE, PATIENT, process_many};
 
 #[tokio::test]
 async fn open_connections_do_not_prevent_the_shutdown() {
-    let mut cluster = Cluster::start(&[("CHASSIS_GRACE_MS", "1000")]).await;
+    let mut cluster = Cluster::start(&[("ENSEMBLE_GRACE_MS", "1000")]).await;
     // An idle connection, a silent HTTP/2 connection, and an open Watch.
     let _idle = TcpStream::connect(cluster.address('A')).unwrap();
     let mut silent = TcpStream::connect(cluster.address('A')).unwrap();
@@ -59,7 +59,7 @@ async fn assert_finishes_open_request(id: char) {
 
 #[tokio::test]
 async fn second_signal_exits_immediately() {
-    let mut cluster = Cluster::start(&[("CHASSIS_GRACE_MS", "60000")]).await;
+    let mut cluster = Cluster::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
     let mut health = HealthClient::new(cluster.channel('A').await);
     let watching = health.watch(HealthCheckRequest::default()).await.unwrap();
     let mut statuses = watching.into_inner();

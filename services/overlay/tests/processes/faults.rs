@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, PATIENCE, PATIENT, process, process_many};
 use testing::wait::until;
 
 const QUICK: [(&str, &str); 3] =
-    [("CHASSIS_FAULTS", "on"), ("OVERLAY_HEARTBEAT_MS", "50"), ("OVERLAY_PATIENCE_MS", "300")];
+    [("ENSEMBLE_FAULTS", "on"), ("OVERLAY_HEARTBEAT_MS", "50"), ("OVERLAY_PATIENCE_MS", "300")];
 
 #[tokio::test]
 async fn cut_link_is_reported_and_recovers() {
@@ -50,7 +50,7 @@ async fn cut_link_is_reported_and_recovers() {
 #[tokio::test]
 async fn full_queue_rejects_requests_with_a_retry_delay() {
     let mut cluster = Cluster::start(&[
-        ("CHASSIS_FAULTS", "on"),
+        ("ENSEMBLE_FAULTS", "on"),
         ("OVERLAY_ACTIVE_LIMIT", "5"),
         ("OVERLAY_QUEUE_LIMIT", "10"),
         PATIENT,
@@ -83,7 +83,7 @@ async fn full_queue_rejects_requests_with_a_retry_delay() {
 
 #[tokio::test]
 async fn disconnected_client_frees_its_slot() {
-    let mut cluster = Cluster::start(&[("CHASSIS_FAULTS", "on"), PATIENT]).await;
+    let mut cluster = Cluster::start(&[("ENSEMBLE_FAULTS", "on"), PATIENT]).await;
     let mut faults = FaultServiceClient::new(cluster.channel('F').await);
     faults.suspend(SuspendRequest { period_ms: 60_000 }).await.unwrap();
     let client = cluster.client('A').await;
@@ -99,10 +99,10 @@ async fn disconnected_client_frees_its_slot() {
 
 #[tokio::test]
 async fn delay_drop_and_crash_take_effect() {
-    let mut cluster = Cluster::start(&[("CHASSIS_FAULTS", "on")]).await;
+    let mut cluster = Cluster::start(&[("ENSEMBLE_FAULTS", "on")]).await;
     let mut faults = FaultServiceClient::new(cluster.channel('C').await);
     let client = cluster.client('A').await;
-    faults.delay(DelayRequest { least_ms: 300, most_ms: 400 }).await.unwrap();
+    faults.delay(DelayRequest { min_ms: 300, max_ms: 400 }).await.unwrap();
     let started = Instant::now();
     assert!(process(&client, b"x", PATIENCE).await.unwrap().complete);
     assert!(started.elapsed() >= Duration::from_millis(300), "{:?}", started.elapsed());

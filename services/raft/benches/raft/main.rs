@@ -88,6 +88,9 @@ impl Pace {
     };
 }
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let pace = if cli.options.quick { Pace::QUICK } else { Pace::THOROUGH };

@@ -8,7 +8,7 @@ use rand::Rng as _;
 
 use crate::replication::Leader;
 use crate::{
-    Index, Message, Notice, Occurrence, Payload, Raft, Record, Refusal, Role, Term, Timer,
+    Index, Message, Notification, Occurrence, Payload, Raft, Record, Refusal, Role, Term, Timer,
 };
 
 /// The terms without a committed entry after which the election timeout grows. Fewer are usual, for
@@ -62,7 +62,7 @@ impl Raft {
         self.vote = Some(self.config.me);
         self.role = Role::Candidate(BTreeSet::from([self.config.me]));
         out.persist(Record::Ballot(self.term, self.vote));
-        out.notify(Notice::Occurred(Occurrence::Stood(self.term)));
+        out.notify(Notification::Occurred(Occurrence::Stood(self.term)));
         self.reset_election_timeout(out);
         self.request_votes(self.term, (false, transfer), out);
         self.count_votes(out);
@@ -148,7 +148,7 @@ impl Raft {
         out.disarm(Timer::Election);
         self.role = Role::Leader(Box::new(Leader::new(self)));
         self.set_leader(Some(self.config.me), out);
-        out.notify(Notice::Occurred(Occurrence::Won(self.term)));
+        out.notify(Notification::Occurred(Occurrence::Won(self.term)));
         self.track_members();
         // Committing an entry of its own term reveals the commit index (3.6.2, 6.4).
         self.append(Payload::Nothing, None, out);
@@ -186,11 +186,11 @@ impl Raft {
         for timer in [Timer::Heartbeat, Timer::Commit, Timer::Expiry] {
             out.disarm(timer);
         }
-        out.notify(Notice::Occurred(Occurrence::SteppedDown(self.term)));
+        out.notify(Notification::Occurred(Occurrence::SteppedDown(self.term)));
         // Unsent entries can be removed, so their commands had no effect.
         let unsent = self.log.slice(leader.flushed.next(), usize::MAX, usize::MAX);
         self.truncate(leader.flushed.next());
-        out.notify(Notice::Configured(self.configuration().clone()));
+        out.notify(Notification::Configured(self.configuration().clone()));
         for entry in unsent {
             if let Some(origin) = self.waiting.remove(&(entry.term, entry.index)) {
                 self.reject(origin, Refusal::NotLeader(None), out);
@@ -208,12 +208,12 @@ impl Raft {
         let before = std::mem::replace(&mut self.leader, leader);
         self.fail_forwarded(out);
         if leader.is_none() && before != Some(self.config.me) {
-            out.notify(Notice::Occurred(Occurrence::Bereft(self.term)));
+            out.notify(Notification::Occurred(Occurrence::Bereft(self.term)));
         }
         if let Some(leader) = leader {
             self.complete_transfer(leader, out);
             if leader != self.config.me {
-                out.notify(Notice::Occurred(Occurrence::Followed(leader, self.term)));
+                out.notify(Notification::Occurred(Occurrence::Followed(leader, self.term)));
             }
         }
     }

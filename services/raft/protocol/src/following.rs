@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::{NodeId, Outbox};
 
-use crate::{Entry, Index, Message, Mismatch, Notice, Payload, Raft, Record, Role, Term};
+use crate::{Entry, Index, Message, Mismatch, Notification, Payload, Raft, Record, Role, Term};
 
 impl Raft {
     /// Returns false if the message must be ignored. Tells an outdated leader the current term.
@@ -102,7 +102,7 @@ impl Raft {
         }
         if entry.index <= self.log.last().0 {
             self.truncate(entry.index);
-            out.notify(Notice::Configured(self.configuration().clone()));
+            out.notify(Notification::Configured(self.configuration().clone()));
         }
         let mut configured = false;
         for entry in fresh {
@@ -111,7 +111,7 @@ impl Raft {
         }
         out.persist(Record::Append(fresh.to_vec()));
         if configured {
-            out.notify(Notice::Configured(self.configuration().clone()));
+            out.notify(Notification::Configured(self.configuration().clone()));
         }
         Some(())
     }

@@ -64,7 +64,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{Input, NodeId, Outbox, Protocol, Ticket};
+use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -77,8 +77,8 @@ use self::snapshot::IncomingSnapshot;
 use self::store::Store;
 pub use self::view::{ElectionView, MemberView, Stats, View};
 pub use self::vocabulary::{
-    Change, Configuration, Entry, Index, Member, Message, Mismatch, Notice, Occurrence, Payload,
-    Piece, Record, Refusal, Request, Route, Snapshot, Standing, Term, Time, Timer,
+    Change, Configuration, Entry, Index, Member, Message, Mismatch, Notification, Occurrence,
+    Payload, Piece, Record, Refusal, Request, Route, Snapshot, Standing, Term, Time, Timer,
 };
 
 /// The largest jump of a term in one message, which takes twenty years of constant elections.
@@ -181,7 +181,7 @@ pub struct Raft {
     /// is committed (figure 3.7).
     waiting: BTreeMap<(Term, Index), Origin>,
     /// Requests forwarded to the leader, by the ticket sent to it.
-    forwarded: BTreeMap<Ticket, Forwarded>,
+    forwarded: BTreeMap<RequestId, Forwarded>,
     serial: u64,
     reads: ForwardedReads,
     transfer: Option<Transfer>,
@@ -274,7 +274,7 @@ impl Raft {
             // It may have acknowledged a leader's lease before the restart.
             self.last_heard = Some(self.now);
         }
-        out.notify(Notice::Configured(self.configuration().clone()));
+        out.notify(Notification::Configured(self.configuration().clone()));
         self.reset_election_timeout(out);
     }
 
@@ -301,43 +301,51 @@ impl Raft {
                 self.on_installing(from, (term, last, wanted), out)
             }
             Message::TimeoutNow { term } => self.on_timeout_now(from, term, out),
-            Message::Propose(term, ticket, command) => {
-                self.on_propose((from, ticket), term, command, out)
+            Message::Propose(term, request_id, command) => {
+                self.on_propose((from, request_id), term, command, out)
             }
-            Message::Proposed(ticket, outcome) => {
-                self.on_forwarded(from, ticket, outcome.map(Some), out)
+            Message::Proposed(request_id, outcome) => {
+                self.on_forwarded(from, request_id, outcome.map(Some), out)
             }
-            Message::ReadIndex(ticket) => {
-                self.wait_for_round(ReadOrigin::Remote(from, ticket), out)
+            Message::ReadIndex(request_id) => {
+                self.wait_for_round(ReadOrigin::Remote(from, request_id), out)
             }
-            Message::Readable(ticket, outcome) => self.on_readable(from, ticket, outcome, out),
-            Message::Administer(ticket, change) => self.on_administer((from, ticket), change, out),
-            Message::Administered(ticket, outcome) => {
-                self.on_forwarded(from, ticket, outcome.map(|()| None), out)
+            Message::Readable(request_id, outcome) => {
+                self.on_readable(from, request_id, outcome, out)
+            }
+            Message::Administer(request_id, change) => {
+                self.on_administer((from, request_id), change, out)
+            }
+            Message::Administered(request_id, outcome) => {
+                self.on_forwarded(from, request_id, outcome.map(|()| None), out)
             }
         }
     }
 
     fn on_request(&mut self, request: Request, out: &mut Outbox<Self>) {
         match request {
-            Request::Propose(ticket, command, route) => {
-                self.on_proposal(ticket, command, route, out)
+            Request::Propose(request_id, command, route) => {
+                self.on_proposal(request_id, command, route, out)
             }
-            Request::Read(ticket, query, route) => self.on_read(ticket, query, route, out),
-            Request::Peek(ticket, query) => self.answer_query(ticket, &query, out),
-            Request::History(ticket, after) => {
-                out.notify(Notice::History(ticket, self.store.history(after), self.applied));
+            Request::Read(request_id, query, route) => self.on_read(request_id, query, route, out),
+            Request::Peek(request_id, query) => self.answer_query(request_id, &query, out),
+            Request::History(request_id, after) => {
+                out.notify(Notification::History(
+                    request_id,
+                    self.store.history(after),
+                    self.applied,
+                ));
             }
-            Request::Administer(ticket, change, route) => {
-                self.on_administration(ticket, change, route, out)
+            Request::Administer(request_id, change, route) => {
+                self.on_administration(request_id, change, route, out)
             }
-            Request::Compact(ticket) => {
+            Request::Compact(request_id) => {
                 if self.can_compact() {
                     self.compact(0, out);
                 }
-                out.notify(Notice::Done(ticket));
+                out.notify(Notification::Done(request_id));
             }
-            Request::Forget(ticket) => self.cancel(ticket),
+            Request::Forget(request_id) => self.cancel(request_id),
         }
     }
 
@@ -388,7 +396,7 @@ impl Protocol for Raft {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Notice;
+    type Notification = Notification;
     type Record = Record;
     type View = View;
 

@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{NodeId, Outbox, Ticket};
+use protocol::{NodeId, Outbox, RequestId};
 
 use crate::progress::Progress;
 use crate::proposing::Origin;
 use crate::replication::Leader;
 use crate::{
-    Change, Configuration, Index, MEMBERS_LIMIT, Member, Message, Notice, Occurrence, Payload,
-    Raft, Refusal, Role, Route, Standing, Timer,
+    Change, Configuration, Index, MEMBERS_LIMIT, Member, Message, Notification, Occurrence,
+    Payload, Raft, Refusal, Role, Route, Standing, Timer,
 };
 
 /// A learner that lacks at most this many entries has caught up.
@@ -113,27 +113,27 @@ impl Raft {
 
     pub(crate) fn on_administration(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         change: Change,
         route: Route,
         out: &mut Outbox<Self>,
     ) {
         if let Role::Leader(_) = self.role {
-            return self.administer(Origin::Local(ticket), change, out);
+            return self.administer(Origin::Local(request_id), change, out);
         }
-        self.forward(ticket, route, |ticket| Message::Administer(ticket, change), out);
+        self.forward(request_id, route, |request_id| Message::Administer(request_id, change), out);
     }
 
     pub(crate) fn on_administer(
         &mut self,
-        (from, ticket): (NodeId, Ticket),
+        (from, request_id): (NodeId, RequestId),
         change: Change,
         out: &mut Outbox<Self>,
     ) {
-        let origin = Origin::Change(from, ticket);
+        let origin = Origin::Change(from, request_id);
         match self.as_leader() {
             Some(leader) => {
-                if leader.seen.entry(from).or_default().insert(ticket) {
+                if leader.seen.entry(from).or_default().insert(request_id) {
                     self.administer(origin, change, out);
                 }
             }
@@ -206,7 +206,7 @@ impl Raft {
         let next = Arc::new(next);
         self.append(Payload::Configuration(next.clone()), origin, out);
         self.track_members();
-        out.notify(Notice::Configured(next));
+        out.notify(Notification::Configured(next));
     }
 
     pub(crate) fn promote_when_caught_up(&mut self, node: NodeId, out: &mut Outbox<Self>) {
@@ -225,7 +225,7 @@ impl Raft {
         let before = self.configuration_at(self.applied);
         let me = self.config.me;
         if before.members.contains_key(&me) && !next.members.contains_key(&me) {
-            out.notify(Notice::Occurred(Occurrence::Removed));
+            out.notify(Notification::Occurred(Occurrence::Removed));
         }
     }
 

@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeSet, btree_map};
 
-use protocol::{NodeId, Outbox, Ticket, Trace};
+use protocol::{NodeId, Outbox, RequestId, Trace};
 
 use crate::log::command_size;
 use crate::store::{self, Action, Answer, Command, Query};
-use crate::{Entry, Index, Message, Notice, Payload, Raft, Refusal, Role, Route, Term};
+use crate::{Entry, Index, Message, Notification, Payload, Raft, Refusal, Role, Route, Term};
 
 /// The number of used tickets remembered for one member, to detect repeated messages.
 const USED_TICKETS_LIMIT: usize = 65_536;
@@ -22,16 +22,16 @@ const INCARNATIONS_LIMIT: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Origin {
-    Local(Ticket),
+    Local(RequestId),
     /// A member that forwarded a command.
-    Proposal(NodeId, Ticket),
+    Proposal(NodeId, RequestId),
     /// A member that forwarded a membership change or a leadership transfer.
-    Change(NodeId, Ticket),
+    Change(NodeId, RequestId),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Forwarded {
-    pub(crate) caller: Ticket,
+    pub(crate) caller: RequestId,
     pub(crate) to: NodeId,
 }
 
@@ -39,25 +39,25 @@ pub(crate) struct Forwarded {
 #[derive(Debug, Default)]
 pub(crate) struct UsedTickets {
     /// By incarnation, the latest last.
-    incarnations: Vec<(u64, BTreeSet<Ticket>)>,
+    incarnations: Vec<(u64, BTreeSet<RequestId>)>,
 }
 
 impl UsedTickets {
     /// Returns false if the ticket was used before, or is older than the remembered ones.
-    pub(crate) fn insert(&mut self, ticket: Ticket) -> bool {
-        let number = ticket.0 >> INCARNATION_SHIFT;
+    pub(crate) fn insert(&mut self, request_id: RequestId) -> bool {
+        let number = request_id.0 >> INCARNATION_SHIFT;
         let Some((_, used)) = self.incarnations.iter_mut().find(|(known, _)| *known == number)
         else {
             if self.incarnations.len() >= INCARNATIONS_LIMIT {
                 self.incarnations.remove(0);
             }
-            self.incarnations.push((number, BTreeSet::from([ticket])));
+            self.incarnations.push((number, BTreeSet::from([request_id])));
             return true;
         };
         if used.len() < USED_TICKETS_LIMIT {
-            return used.insert(ticket);
+            return used.insert(request_id);
         }
-        let is_new = used.first() < Some(&ticket) && used.insert(ticket);
+        let is_new = used.first() < Some(&request_id) && used.insert(request_id);
         if is_new {
             used.pop_first();
         }
@@ -68,37 +68,42 @@ impl UsedTickets {
 impl Raft {
     pub(crate) fn on_proposal(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         command: Command,
         route: Route,
         out: &mut Outbox<Self>,
     ) {
         if let Err((field, problem)) = store::check(&command.action) {
-            return out.notify(Notice::Refused(ticket, Refusal::Invalid(field, problem)));
+            return out.notify(Notification::Refused(request_id, Refusal::Invalid(field, problem)));
         }
         if let Role::Leader(_) = self.role {
-            return self.propose(Origin::Local(ticket), command, out);
+            return self.propose(Origin::Local(request_id), command, out);
         }
         let term = self.term;
-        self.forward(ticket, route, |ticket| Message::Propose(term, ticket, command), out);
+        self.forward(
+            request_id,
+            route,
+            |request_id| Message::Propose(term, request_id, command),
+            out,
+        );
     }
 
     /// Sends a request of a local caller to the leader, if `route` allows it.
     pub(crate) fn forward(
         &mut self,
-        caller: Ticket,
+        caller: RequestId,
         route: Route,
-        message: impl FnOnce(Ticket) -> Message,
+        message: impl FnOnce(RequestId) -> Message,
         out: &mut Outbox<Self>,
     ) {
         match self.forward_target(route, self.forwarded.len()) {
             Ok(to) => {
                 self.serial += 1;
-                let ticket = Ticket(self.serial);
-                self.forwarded.insert(ticket, Forwarded { caller, to });
-                out.send(to, message(ticket));
+                let request_id = RequestId(self.serial);
+                self.forwarded.insert(request_id, Forwarded { caller, to });
+                out.send(to, message(request_id));
             }
-            Err(refusal) => out.notify(Notice::Refused(caller, refusal)),
+            Err(refusal) => out.notify(Notification::Refused(caller, refusal)),
         }
     }
 
@@ -113,16 +118,16 @@ impl Raft {
 
     pub(crate) fn on_propose(
         &mut self,
-        (from, ticket): (NodeId, Ticket),
+        (from, request_id): (NodeId, RequestId),
         term: Term,
         command: Command,
         out: &mut Outbox<Self>,
     ) {
-        let origin = Origin::Proposal(from, ticket);
+        let origin = Origin::Proposal(from, request_id);
         let current = self.term == term;
         match self.as_leader() {
             Some(leader) if current => {
-                if leader.seen.entry(from).or_default().insert(ticket) {
+                if leader.seen.entry(from).or_default().insert(request_id) {
                     self.propose(origin, command, out);
                 }
             }
@@ -148,7 +153,7 @@ impl Raft {
             let trace = command.trace;
             self.append(Payload::Command(command), Some(origin), out);
             if trace != Trace::default() {
-                out.notify(Notice::Logged(self.log.last().0, trace));
+                out.notify(Notification::Logged(self.log.last().0, trace));
             }
         }
     }
@@ -164,14 +169,14 @@ impl Raft {
         if let Payload::Command(command) = &entry.payload
             && command.trace != Trace::default()
         {
-            out.notify(Notice::Committed(entry.index));
+            out.notify(Notification::Committed(entry.index));
         }
         match (origin, answer) {
-            (Origin::Local(ticket), Some(answer)) => {
-                out.notify(Notice::Answered(ticket, answer, entry.index));
+            (Origin::Local(request_id), Some(answer)) => {
+                out.notify(Notification::Answered(request_id, answer, entry.index));
             }
-            (Origin::Proposal(peer, ticket), Some(answer)) => {
-                out.send(peer, Message::Proposed(ticket, Ok(answer)));
+            (Origin::Proposal(peer, request_id), Some(answer)) => {
+                out.send(peer, Message::Proposed(request_id, Ok(answer)));
             }
             (origin, _) => self.confirm(origin, out),
         }
@@ -189,21 +194,21 @@ impl Raft {
 
     pub(crate) fn confirm(&self, origin: Origin, out: &mut Outbox<Self>) {
         match origin {
-            Origin::Local(ticket) => out.notify(Notice::Done(ticket)),
-            Origin::Proposal(peer, ticket) | Origin::Change(peer, ticket) => {
-                out.send(peer, Message::Administered(ticket, Ok(())));
+            Origin::Local(request_id) => out.notify(Notification::Done(request_id)),
+            Origin::Proposal(peer, request_id) | Origin::Change(peer, request_id) => {
+                out.send(peer, Message::Administered(request_id, Ok(())));
             }
         }
     }
 
     pub(crate) fn reject(&self, origin: Origin, refusal: Refusal, out: &mut Outbox<Self>) {
         match origin {
-            Origin::Local(ticket) => out.notify(Notice::Refused(ticket, refusal)),
-            Origin::Proposal(peer, ticket) => {
-                out.send(peer, Message::Proposed(ticket, Err(refusal)));
+            Origin::Local(request_id) => out.notify(Notification::Refused(request_id, refusal)),
+            Origin::Proposal(peer, request_id) => {
+                out.send(peer, Message::Proposed(request_id, Err(refusal)));
             }
-            Origin::Change(peer, ticket) => {
-                out.send(peer, Message::Administered(ticket, Err(refusal)));
+            Origin::Change(peer, request_id) => {
+                out.send(peer, Message::Administered(request_id, Err(refusal)));
             }
         }
     }
@@ -212,46 +217,51 @@ impl Raft {
     pub(crate) fn on_forwarded(
         &mut self,
         from: NodeId,
-        ticket: Ticket,
+        request_id: RequestId,
         outcome: Result<Option<Answer>, Refusal>,
         out: &mut Outbox<Self>,
     ) {
-        let btree_map::Entry::Occupied(request) = self.forwarded.entry(ticket) else { return };
+        let btree_map::Entry::Occupied(request) = self.forwarded.entry(request_id) else { return };
         if request.get().to != from {
             return;
         }
         let Forwarded { caller, .. } = request.remove();
         out.notify(match outcome {
-            Ok(Some(answer)) => Notice::Answered(caller, answer, Index(0)),
-            Ok(None) => Notice::Done(caller),
-            Err(refusal) => Notice::Refused(caller, refusal),
+            Ok(Some(answer)) => Notification::Answered(caller, answer, Index(0)),
+            Ok(None) => Notification::Done(caller),
+            Err(refusal) => Notification::Refused(caller, refusal),
         });
     }
 
     /// The outcome of forwarded commands is unknown; reads are safe to retry.
     pub(crate) fn fail_forwarded(&mut self, out: &mut Outbox<Self>) {
         for (_, Forwarded { caller, .. }) in std::mem::take(&mut self.forwarded) {
-            out.notify(Notice::Refused(caller, Refusal::Unknown));
+            out.notify(Notification::Refused(caller, Refusal::Unknown));
         }
         self.fail_reads(out);
     }
 
-    pub(crate) fn cancel(&mut self, ticket: Ticket) {
-        self.forwarded.retain(|_, forwarded| forwarded.caller != ticket);
-        self.reads.cancel(ticket);
+    pub(crate) fn cancel(&mut self, request_id: RequestId) {
+        self.forwarded.retain(|_, forwarded| forwarded.caller != request_id);
+        self.reads.cancel(request_id);
         if let Some(leader) = self.as_leader() {
-            leader.pending_reads.retain(|read| !read.is_from(ticket));
+            leader.pending_reads.retain(|read| !read.is_from(request_id));
         }
     }
 
-    pub(crate) fn answer_query(&self, ticket: Ticket, query: &Query, out: &mut Outbox<Self>) {
+    pub(crate) fn answer_query(
+        &self,
+        request_id: RequestId,
+        query: &Query,
+        out: &mut Outbox<Self>,
+    ) {
         match store::check_query(query) {
             Ok(()) => {
                 let answer = self.store.query(query);
-                out.notify(Notice::Answered(ticket, answer, self.applied));
+                out.notify(Notification::Answered(request_id, answer, self.applied));
             }
             Err((field, problem)) => {
-                out.notify(Notice::Refused(ticket, Refusal::Invalid(field, problem)));
+                out.notify(Notification::Refused(request_id, Refusal::Invalid(field, problem)));
             }
         }
     }
@@ -264,17 +274,17 @@ mod tests {
     #[test]
     fn repeated_tickets_are_detected_per_incarnation() {
         let mut seen = UsedTickets::default();
-        let ticket =
-            |incarnation: u64, count: u64| Ticket((incarnation << INCARNATION_SHIFT) + count);
+        let request_id =
+            |incarnation: u64, count: u64| RequestId((incarnation << INCARNATION_SHIFT) + count);
         for count in 1..=USED_TICKETS_LIMIT as u64 + 10 {
-            assert!(seen.insert(ticket(9, count)));
+            assert!(seen.insert(request_id(9, count)));
         }
         for count in [1, 11, USED_TICKETS_LIMIT as u64 + 10] {
-            assert!(!seen.insert(ticket(9, count)), "{count}");
+            assert!(!seen.insert(request_id(9, count)), "{count}");
         }
         // A lower incarnation number is not a repetition.
-        assert!(seen.insert(ticket(3, 1)));
-        assert!(!seen.insert(ticket(3, 1)));
-        assert!(!seen.insert(ticket(9, 12)));
+        assert!(seen.insert(request_id(3, 1)));
+        assert!(!seen.insert(request_id(3, 1)));
+        assert!(!seen.insert(request_id(9, 12)));
     }
 }

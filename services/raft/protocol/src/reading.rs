@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::{NodeId, Outbox, Ticket};
+use protocol::{NodeId, Outbox, RequestId};
 
 use crate::replication::Leader;
 use crate::store::Query;
-use crate::{Index, Message, Notice, Raft, Refusal, Role, Route};
+use crate::{Index, Message, Notification, Raft, Refusal, Role, Route};
 
 /// The duration of a lease, in tenths of the shortest election timeout, to allow for clock drift.
 const LEASE_TENTHS: u32 = 8;
@@ -24,23 +24,25 @@ pub(crate) struct PendingRead {
 }
 
 impl PendingRead {
-    pub(crate) fn is_from(&self, ticket: Ticket) -> bool {
-        matches!(self.origin, ReadOrigin::Local(local, _) if local == ticket)
+    pub(crate) fn is_from(&self, request_id: RequestId) -> bool {
+        matches!(self.origin, ReadOrigin::Local(local, _) if local == request_id)
     }
 }
 
 #[derive(Debug)]
 pub(crate) enum ReadOrigin {
-    Local(Ticket, Query),
+    Local(RequestId, Query),
     /// A member that requested the read index.
-    Remote(NodeId, Ticket),
+    Remote(NodeId, RequestId),
 }
 
 impl ReadOrigin {
     fn reject(self, refusal: Refusal, out: &mut Outbox<Raft>) {
         match self {
-            Self::Local(ticket, _) => out.notify(Notice::Refused(ticket, refusal)),
-            Self::Remote(peer, ticket) => out.send(peer, Message::Readable(ticket, Err(refusal))),
+            Self::Local(request_id, _) => out.notify(Notification::Refused(request_id, refusal)),
+            Self::Remote(peer, request_id) => {
+                out.send(peer, Message::Readable(request_id, Err(refusal)))
+            }
         }
     }
 }
@@ -48,10 +50,10 @@ impl ReadOrigin {
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedReads {
     /// Reads whose index is requested with the next flush.
-    unsent: Vec<(Ticket, Query)>,
+    unsent: Vec<(RequestId, Query)>,
     /// Reads whose index was requested from the leader, and when.
-    requested: BTreeMap<Ticket, (Duration, Vec<(Ticket, Query)>)>,
-    waiting_for_index: BTreeMap<Index, Vec<(Ticket, Query)>>,
+    requested: BTreeMap<RequestId, (Duration, Vec<(RequestId, Query)>)>,
+    waiting_for_index: BTreeMap<Index, Vec<(RequestId, Query)>>,
     count: usize,
 }
 
@@ -60,14 +62,14 @@ impl ForwardedReads {
         self.count
     }
 
-    fn all(&mut self) -> impl Iterator<Item = &mut Vec<(Ticket, Query)>> {
+    fn all(&mut self) -> impl Iterator<Item = &mut Vec<(RequestId, Query)>> {
         let requested = self.requested.values_mut().map(|(_, reads)| reads);
         requested.chain(self.waiting_for_index.values_mut()).chain([&mut self.unsent])
     }
 
-    pub(crate) fn cancel(&mut self, ticket: Ticket) {
+    pub(crate) fn cancel(&mut self, request_id: RequestId) {
         for reads in self.all() {
-            reads.retain(|(caller, _)| *caller != ticket);
+            reads.retain(|(caller, _)| *caller != request_id);
         }
         self.count = self.all().map(|reads| reads.len()).sum();
     }
@@ -76,24 +78,24 @@ impl ForwardedReads {
 impl Raft {
     pub(crate) fn on_read(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         query: Query,
         route: Route,
         out: &mut Outbox<Self>,
     ) {
         if self.has_lease() {
-            return self.answer_query(ticket, &query, out);
+            return self.answer_query(request_id, &query, out);
         }
         if let Role::Leader(_) = self.role {
-            return self.wait_for_round(ReadOrigin::Local(ticket, query), out);
+            return self.wait_for_round(ReadOrigin::Local(request_id, query), out);
         }
         match self.forward_target(route, self.reads.count) {
             Ok(_) => {
-                self.reads.unsent.push((ticket, query));
+                self.reads.unsent.push((request_id, query));
                 self.reads.count += 1;
                 self.arm_flush(out);
             }
-            Err(refusal) => out.notify(Notice::Refused(ticket, refusal)),
+            Err(refusal) => out.notify(Notification::Refused(request_id, refusal)),
         }
     }
 
@@ -161,13 +163,13 @@ impl Raft {
             let index = *index;
             let read = leader.pending_reads.pop_front().expect("it has a front");
             match read.origin {
-                ReadOrigin::Local(ticket, query) => self.answer_query(ticket, &query, out),
-                ReadOrigin::Remote(peer, ticket) => {
+                ReadOrigin::Local(request_id, query) => self.answer_query(request_id, &query, out),
+                ReadOrigin::Remote(peer, request_id) => {
                     // The follower can answer only after it learns the commit index.
                     if informed.replace(peer) != Some(peer) {
                         self.send_commit_index(peer, out);
                     }
-                    out.send(peer, Message::Readable(ticket, Ok(index)));
+                    out.send(peer, Message::Readable(request_id, Ok(index)));
                 }
             }
         }
@@ -217,10 +219,10 @@ impl Raft {
             return self.fail_reads(out);
         };
         self.serial += 1;
-        let ticket = Ticket(self.serial);
+        let request_id = RequestId(self.serial);
         let since = self.last_heard.unwrap_or_default();
-        self.reads.requested.insert(ticket, (since, reads));
-        out.send(leader, Message::ReadIndex(ticket));
+        self.reads.requested.insert(request_id, (since, reads));
+        out.send(leader, Message::ReadIndex(request_id));
     }
 
     /// Repeats the oldest request without a response, because a message may have been lost.
@@ -239,14 +241,14 @@ impl Raft {
     pub(crate) fn on_readable(
         &mut self,
         from: NodeId,
-        ticket: Ticket,
+        request_id: RequestId,
         outcome: Result<Index, Refusal>,
         out: &mut Outbox<Self>,
     ) {
         if self.leader != Some(from) {
             return;
         }
-        let Some((_, reads)) = self.reads.requested.remove(&ticket) else { return };
+        let Some((_, reads)) = self.reads.requested.remove(&request_id) else { return };
         match outcome {
             Ok(index) => {
                 self.reads.waiting_for_index.entry(index).or_default().extend(reads);
@@ -255,7 +257,7 @@ impl Raft {
             Err(refusal) => {
                 self.reads.count -= reads.len();
                 for (caller, _) in reads {
-                    out.notify(Notice::Refused(caller, refusal.clone()));
+                    out.notify(Notification::Refused(caller, refusal.clone()));
                 }
             }
         }
@@ -267,8 +269,8 @@ impl Raft {
         {
             let reads = entry.remove();
             self.reads.count -= reads.len();
-            for (ticket, query) in reads {
-                self.answer_query(ticket, &query, out);
+            for (request_id, query) in reads {
+                self.answer_query(request_id, &query, out);
             }
         }
     }
@@ -280,7 +282,7 @@ impl Raft {
         let unsent = std::mem::take(&mut self.reads.unsent);
         for (caller, _) in requested.chain(unsent) {
             self.reads.count -= 1;
-            out.notify(Notice::Refused(caller, Refusal::NotLeader(None)));
+            out.notify(Notification::Refused(caller, Refusal::NotLeader(None)));
         }
     }
 }

@@ -12,7 +12,9 @@ use crate::log::size;
 use crate::progress::{Progress, SendMode, StoreClock};
 use crate::proposing::Origin;
 use crate::reading::PendingRead;
-use crate::{Entry, Index, Message, Mismatch, Notice, Payload, Raft, Record, Role, Term, Timer};
+use crate::{
+    Entry, Index, Message, Mismatch, Notification, Payload, Raft, Record, Role, Term, Timer,
+};
 
 const ENTRIES_LIMIT: usize = 4096;
 /// The delay after which followers learn a new commit index if no other message carries it.
@@ -318,7 +320,7 @@ impl Raft {
                 Payload::Command(command) => Some(command),
                 Payload::Configuration(next) => {
                     self.notify_if_removed(next, out);
-                    out.notify(Notice::Settled(next.clone()));
+                    out.notify(Notification::Settled(next.clone()));
                     None
                 }
                 Payload::Nothing => None,
@@ -327,7 +329,7 @@ impl Raft {
             self.applied = index;
             self.working_term = self.working_term.max(entry.term);
             if !events.is_empty() {
-                out.notify(Notice::Changed(events));
+                out.notify(Notification::Changed(events));
             }
             self.answer_caller(&entry, answer, out);
         }

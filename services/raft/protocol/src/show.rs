@@ -79,15 +79,17 @@ impl Debug for Message {
                 write!(f, "Installing {term:?} {last:?} wants {wanted}")
             }
             Self::TimeoutNow { term } => write!(f, "TimeoutNow {term:?}"),
-            Self::Propose(term, ticket, command) => {
-                write!(f, "Propose {term:?} {ticket:?} {:?}", command.action)
+            Self::Propose(term, request_id, command) => {
+                write!(f, "Propose {term:?} {request_id:?} {:?}", command.action)
             }
-            Self::Proposed(ticket, outcome) => write!(f, "Proposed {ticket:?} {outcome:?}"),
-            Self::ReadIndex(ticket) => write!(f, "ReadIndex {ticket:?}"),
-            Self::Readable(ticket, outcome) => write!(f, "Readable {ticket:?} {outcome:?}"),
-            Self::Administer(ticket, change) => write!(f, "Administer {ticket:?} {change:?}"),
-            Self::Administered(ticket, outcome) => {
-                write!(f, "Administered {ticket:?} {outcome:?}")
+            Self::Proposed(request_id, outcome) => write!(f, "Proposed {request_id:?} {outcome:?}"),
+            Self::ReadIndex(request_id) => write!(f, "ReadIndex {request_id:?}"),
+            Self::Readable(request_id, outcome) => write!(f, "Readable {request_id:?} {outcome:?}"),
+            Self::Administer(request_id, change) => {
+                write!(f, "Administer {request_id:?} {change:?}")
+            }
+            Self::Administered(request_id, outcome) => {
+                write!(f, "Administered {request_id:?} {outcome:?}")
             }
         }
     }

@@ -10,7 +10,8 @@ use crate::log::Log;
 use crate::progress::SendMode;
 use crate::store::{Assembly, Parts};
 use crate::{
-    Configuration, Index, Message, Notice, Occurrence, Piece, Raft, Record, Refusal, Snapshot, Term,
+    Configuration, Index, Message, Notification, Occurrence, Piece, Raft, Record, Refusal,
+    Snapshot, Term,
 };
 
 /// The maximum number of unacknowledged pieces.
@@ -134,7 +135,7 @@ impl Raft {
         let snapshot = self.current_snapshot();
         self.snapshot = snapshot.last.0;
         out.persist(Record::Compact(Arc::new(snapshot)));
-        out.notify(Notice::Occurred(Occurrence::Compacted(self.snapshot)));
+        out.notify(Notification::Occurred(Occurrence::Compacted(self.snapshot)));
         self.log.compact(kept, self.applied);
         self.drop_old_configurations();
     }
@@ -252,9 +253,9 @@ impl Raft {
         }
         self.reject_before(term, out);
         self.restore(&snapshot);
-        out.notify(Notice::Occurred(Occurrence::Installed(snapshot.last.0)));
-        out.notify(Notice::Settled(snapshot.configuration.clone()));
-        out.notify(Notice::Configured(self.configuration().clone()));
+        out.notify(Notification::Occurred(Occurrence::Installed(snapshot.last.0)));
+        out.notify(Notification::Settled(snapshot.configuration.clone()));
+        out.notify(Notification::Configured(self.configuration().clone()));
         self.answer_applied_reads(out);
         let outcome = Ok(snapshot.last.0);
         out.send(from, Message::Appended { term: self.term, round: 0, outcome });

@@ -10,7 +10,7 @@
 //! Sessions follow Ongaro's dissertation, section 6.3.
 //!
 //! Not included: access control, transactions over several keys, and old values outside the
-//! history. Callers must validate commands with [`check`] before proposing them.
+//! history. PendingRequests must validate commands with [`check`] before proposing them.
 
 mod history;
 mod leases;

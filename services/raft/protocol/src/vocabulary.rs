@@ -5,7 +5,7 @@ use std::fmt::{self, Debug, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{NodeId, Ticket, Trace};
+use protocol::{NodeId, RequestId, Trace};
 use serde::Serialize;
 
 use crate::store::{Answer, Command, Compacted, Event, Part, Query, Store};
@@ -201,17 +201,17 @@ pub enum Message {
         term: Term,
     },
     /// A follower forwards a client's command to the leader of this term, with a unique ticket.
-    Propose(Term, Ticket, Command),
+    Propose(Term, RequestId, Command),
     /// The response to the forwarded request.
-    Proposed(Ticket, Result<Answer, Refusal>),
+    Proposed(RequestId, Result<Answer, Refusal>),
     /// A follower requests the index that it must apply before it answers a read (6.4).
-    ReadIndex(Ticket),
+    ReadIndex(RequestId),
     /// The response to [`Message::ReadIndex`].
-    Readable(Ticket, Result<Index, Refusal>),
+    Readable(RequestId, Result<Index, Refusal>),
     /// A follower forwards a membership change or a leadership transfer to the leader.
-    Administer(Ticket, Change),
+    Administer(RequestId, Change),
     /// The response to the forwarded request.
-    Administered(Ticket, Result<(), Refusal>),
+    Administered(RequestId, Result<(), Refusal>),
 }
 
 /// A piece of a snapshot.
@@ -288,19 +288,19 @@ pub enum Route {
 #[derive(Clone, Debug)]
 pub enum Request {
     /// Replicates and applies a command.
-    Propose(Ticket, Command, Route),
+    Propose(RequestId, Command, Route),
     /// Reads the store linearizably: the answer reflects every command that was answered before.
-    Read(Ticket, Query, Route),
+    Read(RequestId, Query, Route),
     /// Reads this server's own copy of the store, which may be stale.
-    Peek(Ticket, Query),
+    Peek(RequestId, Query),
     /// Returns the known events after this version, to start a watch.
-    History(Ticket, Index),
+    History(RequestId, Index),
     /// Changes the members or transfers leadership.
-    Administer(Ticket, Change, Route),
+    Administer(RequestId, Change, Route),
     /// Takes a snapshot now and removes the log before it.
-    Compact(Ticket),
+    Compact(RequestId),
     /// Cancels the pending requests of a caller that disconnected.
-    Forget(Ticket),
+    Forget(RequestId),
 }
 
 /// A membership change or a leadership transfer.
@@ -318,20 +318,20 @@ pub enum Change {
 
 /// A response to a local caller, or an event for the host process.
 #[derive(Clone, Debug)]
-pub enum Notice {
+pub enum Notification {
     /// The answer, and the last entry that it reflects; 0 if the leader did not report it.
-    Answered(Ticket, Answer, Index),
+    Answered(RequestId, Answer, Index),
     /// The request was rejected, or its outcome is unknown.
-    Refused(Ticket, Refusal),
+    Refused(RequestId, Refusal),
     /// The request succeeded and has no result.
-    Done(Ticket),
+    Done(RequestId),
     /// This leader appended a command that belongs to a trace.
     Logged(Index, Trace),
     /// The traced command at this index is committed.
     Committed(Index),
     /// The requested events, and the last applied entry. Later events follow as
-    /// [`Notice::Changed`].
-    History(Ticket, Result<Vec<Arc<Event>>, Compacted>, Index),
+    /// [`Notification::Changed`].
+    History(RequestId, Result<Vec<Arc<Event>>, Compacted>, Index),
     /// The changes made by one entry.
     Changed(Vec<Arc<Event>>),
     /// The latest configuration changed; the host should connect to these members.

@@ -90,9 +90,9 @@ fn two_leaders_in_a_term_are_reported() {
     stage.see(&leader(2, 5, [1, 1]));
     stage.pass(30_000);
     stage.see(&leader(3, 6, [1, 2]));
-    stage.assert_holds("raft/one-leader");
+    stage.assert_passed("raft/one-leader");
     stage.see(&leader(3, 5, [1, 1]));
-    stage.assert_broken("raft/one-leader", &["term 5", "node 2 led at", "node 3 led at"]);
+    stage.assert_failed("raft/one-leader", &["term 5", "node 2 led at", "node 3 led at"]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn leader_named_only_by_a_follower_counts() {
     let mut stage = Stage::new(RaftChecks::default());
     stage.see(&follower(1, 5, 2, [1, 1]));
     stage.see(&follower(3, 5, 1, [1, 1]));
-    stage.assert_broken("raft/one-leader", &["says raft/1", "says raft/3"]);
+    stage.assert_failed("raft/one-leader", &["says raft/1", "says raft/3"]);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn deposed_leader_of_an_older_term_is_no_violation() {
     stage.see(&leader(2, 5, [1, 4]));
     stage.see(&leader(3, 6, [1, 2]));
     stage.see(&leader(2, 5, [1, 5]));
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn recreated_cluster_may_reuse_terms() {
         }
         stage.pass(4_000);
     }
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
 }
 
 #[test]
@@ -142,10 +142,10 @@ fn second_leader_after_a_restart_is_reported_with_a_witness() {
     stage.pass(10_000);
     let second = restarted(leader(3, 5, [0, 1]), &stage);
     stage.see(&second);
-    stage.assert_holds("raft/one-leader");
+    stage.assert_passed("raft/one-leader");
     stage.pass(3_000);
     stage.see(&follower(1, 5, 2, [1, 2]));
-    stage.assert_broken("raft/one-leader", &["term 5"]);
+    stage.assert_failed("raft/one-leader", &["term 5"]);
 }
 
 #[test]
@@ -155,10 +155,10 @@ fn decreasing_indexes_in_one_process_are_reported() {
         stage.see(&follower(1, 5, 2, [7, 9]));
         stage.pass(100);
         stage.see(&follower(1, 5, 2, [8, 9]));
-        stage.assert_holds("raft/forward");
+        stage.assert_passed("raft/forward");
         stage.see(&with(follower(1, 5, 2, [8, 9]), name, value.into()));
         let what = if name == "commit" { "committed" } else { name };
-        stage.assert_broken("raft/forward", &["raft/1", what, &format!("{value} at")]);
+        stage.assert_failed("raft/forward", &["raft/1", what, &format!("{value} at")]);
     }
 }
 
@@ -178,7 +178,7 @@ fn restarted_node_may_show_less_while_it_reads_its_log() {
     stage.see(&Actor { started: Some(stage.at), ..anew });
     stage.pass(100);
     stage.see(&Actor { started: Some(stage.at - 100), ..view_of(9) });
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
 
     fn view_of(commit: u64) -> Actor {
         follower(1, 5, 2, [commit, 9])
@@ -192,7 +192,7 @@ fn process_with_uncertain_start_is_not_compared() {
     stage.see(&Actor { started: young, ..follower(1, 5, 2, [7, 9]) });
     stage.pass(600);
     stage.see(&Actor { started: young, ..follower(1, 5, 2, [0, 9]) });
-    stage.assert_unjudged("raft/forward");
+    stage.assert_inconclusive("raft/forward");
 }
 
 #[test]
@@ -203,9 +203,9 @@ fn process_without_start_time_is_not_compared() {
         stage.see(&Actor { started: None, ..leader(2, 5, [commit, 9]) });
         stage.pass(9_000);
     }
-    stage.assert_nothing_broken();
-    stage.assert_unjudged("raft/forward");
-    stage.assert_holds("raft/in-order");
+    stage.assert_none_failed();
+    stage.assert_inconclusive("raft/forward");
+    stage.assert_passed("raft/in-order");
 }
 
 #[test]
@@ -215,9 +215,9 @@ fn inconsistent_indexes_are_reported() {
         let mut stage = Stage::new(RaftChecks::default());
         let right = with(with(follower(1, 5, 2, [7, 9]), "snapshot", 6.into()), "first", 7.into());
         stage.see(&right);
-        stage.assert_holds("raft/in-order");
+        stage.assert_passed("raft/in-order");
         stage.see(&with(right, name, value.into()));
-        stage.assert_broken("raft/in-order", &["raft/1", &value.to_string()]);
+        stage.assert_failed("raft/in-order", &["raft/1", &value.to_string()]);
     }
 }
 
@@ -229,10 +229,10 @@ fn leader_without_earlier_commits_is_reported() {
     stage.see(&leader(2, 5, [41, 50]));
     stage.see(&leader(3, 5, [0, 39]));
     stage.see(&leader(3, 6, [0, 40]));
-    stage.assert_holds("raft/leader-has-all");
+    stage.assert_passed("raft/leader-has-all");
     stage.see(&leader(1, 7, [0, 39]));
     let words = ["raft/1 leads in term 7", "up to 39", "40 was committed in term 5"];
-    stage.assert_broken("raft/leader-has-all", &words);
+    stage.assert_failed("raft/leader-has-all", &words);
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn commit_in_a_single_view_may_be_lost() {
     stage.see(&leader(2, 5, [40, 50]));
     stage.pass(100);
     stage.see(&leader(3, 6, [30, 39]));
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
 }
 
 #[test]
@@ -251,9 +251,9 @@ fn log_shorter_than_its_leader_expects_is_reported() {
     stage.see(&counting(leader(2, 5, [20, 20]), 1, 20));
     stage.pass(6_000);
     stage.see(&follower(1, 5, 2, [10, 21]));
-    stage.assert_holds("raft/copies-stay");
+    stage.assert_passed("raft/copies-stay");
     stage.see(&follower(1, 5, 2, [10, 19]));
-    stage.assert_broken("raft/copies-stay", &["raft/1", "up to 20", "ended with 19"]);
+    stage.assert_failed("raft/copies-stay", &["raft/1", "up to 20", "ended with 19"]);
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn delayed_log_view_is_no_violation() {
         stage.pass(900);
         stage.see(&follower(1, 5, 2, [0, last - 10]));
     }
-    stage.assert_holds("raft/copies-stay");
+    stage.assert_passed("raft/copies-stay");
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn log_may_shrink_under_a_new_leader_or_on_a_new_disk() {
     stage.pass(6_000);
     let empty = restarted(follower(1, 6, 3, [0, 0]), &stage);
     stage.see(&empty);
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn view_of_another_server_is_ignored() {
     let mut actor = leader(2, 5, [9, 1]);
     actor.key = "raft/1".into();
     stage.see(&actor);
-    stage.assert_unjudged("raft/in-order");
+    stage.assert_inconclusive("raft/in-order");
 }
 
 #[test]
@@ -305,5 +305,5 @@ fn large_numbers_may_be_strings() {
     let large = (1_u64 << 60).to_string();
     let actor = with(follower(1, 5, 2, [7, 9]), "last", large.into());
     stage.see(&actor);
-    stage.assert_holds("raft/in-order");
+    stage.assert_passed("raft/in-order");
 }

@@ -91,7 +91,7 @@ impl Service {
             return Err(invalid("period", format!("{period} s; use 1 to {SUSPEND_LIMIT}")));
         }
         let Some(faults) = &self.0.node.faults else {
-            let message = "faults are off; start the node with CHASSIS_FAULTS=on".into();
+            let message = "faults are off; start the node with ENSEMBLE_FAULTS=on".into();
             return Err(status_with_reason(Code::FailedPrecondition, "FAULTS_OFF", message, []));
         };
         faults.suspend(Duration::from_secs_f64(period));

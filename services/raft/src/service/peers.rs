@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector};
-use chassis::{Chassis, Events, Inbox, Link, Outgoing, Traffic};
+use chassis::{Chassis, Events, Inbox, OneWayLink, Outgoing, Traffic};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;
 use protocol::{Input, NodeId};
@@ -62,7 +62,7 @@ struct LocalNode {
 
 struct Peer {
     address: String,
-    link: Link<pb::LinkRequest>,
+    link: OneWayLink<pb::LinkRequest>,
     member: bool,
     /// The number of links from it to this node.
     incoming: usize,
@@ -239,7 +239,7 @@ impl Peers {
             }
         };
         let (connector, sent) = (self.connector.clone(), self.traffic.to(&to.0.to_string()));
-        let link = Link::keep(connector, address.to_owned(), sent, open, tell_broken);
+        let link = OneWayLink::keep(connector, address.to_owned(), sent, open, tell_broken);
         Peer { address: address.to_owned(), link, member, incoming: 0, identity: None }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chassis::telemetry::{Span, Spans, Telemetry, names};
 use opentelemetry::trace::SpanKind;
-use protocol::{NodeId, Ticket, Trace};
+use protocol::{NodeId, RequestId, Trace};
 use raft_protocol::store::Command;
 use raft_protocol::{Index, Message, Payload, Record};
 
@@ -17,7 +17,7 @@ const APPENDING_LIMIT: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SpanKey {
     /// A command that this member forwarded to the leader.
-    Proposal(NodeId, Ticket),
+    Proposal(NodeId, RequestId),
     /// An entry that is not committed yet.
     Commit(Index),
 }
@@ -35,20 +35,20 @@ impl CommandSpans {
 
     /// Starts a span for a forwarded command, and makes it the parent of later spans.
     pub(super) fn received(&self, from: NodeId, message: &mut Message) {
-        let Message::Propose(_, ticket, Command { trace, .. }) = message else { return };
+        let Message::Propose(_, request_id, Command { trace, .. }) = message else { return };
         let span = self.telemetry.span_under("raft propose", SpanKind::Server, *trace);
         if !span.is_none() {
             *trace = span.trace();
-            self.spans.hold(SpanKey::Proposal(from, *ticket), span);
+            self.spans.hold(SpanKey::Proposal(from, *request_id), span);
         }
     }
 
     /// Ends the span of a forwarded command when its outcome is sent.
     pub(super) fn sent(&self, to: NodeId, message: &Message) {
         if self.telemetry.traces()
-            && let Message::Proposed(ticket, outcome) = message
+            && let Message::Proposed(request_id, outcome) = message
         {
-            self.spans.end(SpanKey::Proposal(to, *ticket), |span| {
+            self.spans.end(SpanKey::Proposal(to, *request_id), |span| {
                 if let Err(refusal) = outcome {
                     span.fail(format!("{refusal:?}"));
                 }

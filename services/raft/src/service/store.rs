@@ -35,15 +35,16 @@ impl Service {
     ) -> Result<Answer, Status> {
         let ordinal = ordinal.map(wire::entry::decode_ordinal).transpose()?;
         let command = Command { ordinal, action, trace: Span::current().trace() };
-        let outcome = self.submit(route, |ticket| Request::Propose(ticket, command, route)).await?;
+        let outcome =
+            self.submit(route, |request_id| Request::Propose(request_id, command, route)).await?;
         check_answer(outcome.ok_or_else(unexpected_response)?.0)
     }
 
     /// Returns the answer to a query, and the applied index that it reflects.
     async fn read(&self, query: Query, stale: bool, route: Route) -> Result<(Answer, u64), Status> {
-        let request = |ticket| match stale {
-            true => Request::Peek(ticket, query),
-            false => Request::Read(ticket, query, route),
+        let request = |request_id| match stale {
+            true => Request::Peek(request_id, query),
+            false => Request::Read(request_id, query, route),
         };
         let outcome = self.submit(route, request).await?;
         let (answer, applied) = outcome.ok_or_else(unexpected_response)?;

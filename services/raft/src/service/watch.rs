@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use proto::ensemble::raft::v1 as pb;
-use protocol::{Input, Ticket};
+use protocol::{Input, RequestId};
 use raft_protocol::store::{Compacted, Event, Key};
 use raft_protocol::{Index, Request};
 use tokio::sync::mpsc;
@@ -45,7 +45,7 @@ struct Watcher {
 
 #[derive(Default)]
 pub(super) struct Watchers {
-    all: Mutex<BTreeMap<Ticket, Watcher>>,
+    all: Mutex<BTreeMap<RequestId, Watcher>>,
     last_sent: AtomicU64,
 }
 
@@ -53,12 +53,12 @@ impl Watchers {
     /// Sends the history to a new watcher, which receives new events from then on.
     pub(super) fn send_history(
         &self,
-        ticket: Ticket,
+        request_id: RequestId,
         history: Result<Vec<Arc<Event>>, Compacted>,
         applied: Index,
     ) {
         let mut all = lock(&self.all);
-        let Some(watcher) = all.get_mut(&ticket) else { return };
+        let Some(watcher) = all.get_mut(&request_id) else { return };
         let started = match history {
             Ok(events) => watcher.send_history(&events, applied),
             Err(Compacted { earliest }) => {
@@ -71,7 +71,7 @@ impl Watchers {
             }
         };
         if !started {
-            all.remove(&ticket);
+            all.remove(&request_id);
         }
         self.last_sent.fetch_max(applied.0, Ordering::Release);
     }
@@ -82,21 +82,21 @@ impl Watchers {
     }
 
     /// Sends the current version to a watcher. Returns false if the watch has ended.
-    fn send_keep_alive(&self, ticket: Ticket) -> bool {
+    fn send_keep_alive(&self, request_id: RequestId) -> bool {
         let mut all = lock(&self.all);
-        let Some(watcher) = all.get(&ticket) else { return false };
+        let Some(watcher) = all.get(&request_id) else { return false };
         // All events up to this version are already in the queue.
         let last_sent = self.last_sent.load(Ordering::Acquire);
         let applied = watcher.after.map_or(last_sent, |after| last_sent.max(after));
         if watcher.started && !watcher.send(pb::WatchResponse { events: Vec::new(), applied }) {
-            all.remove(&ticket);
+            all.remove(&request_id);
             return false;
         }
         true
     }
 
-    fn end(&self, ticket: Ticket, reason: Status) {
-        if let Some(watcher) = lock(&self.all).remove(&ticket) {
+    fn end(&self, request_id: RequestId, reason: Status) {
+        if let Some(watcher) = lock(&self.all).remove(&request_id) {
             // An error means that the client has disconnected or its queue is full.
             let _ = watcher.sender.try_send(Err(reason));
         }
@@ -168,7 +168,7 @@ impl Service {
         self.check_membership()?;
         let (sender, receiver) = mpsc::channel(QUEUE_LIMIT);
         let queued_bytes = Arc::<AtomicUsize>::default();
-        let ticket = self.0.callers.ticket();
+        let request_id = self.0.callers.request_id();
         {
             let mut all = lock(&self.0.watchers.all);
             all.retain(|_, watcher| !watcher.sender.is_closed());
@@ -178,13 +178,13 @@ impl Service {
                 return Err(Status::resource_exhausted(message));
             }
             let queued_bytes = queued_bytes.clone();
-            all.insert(ticket, Watcher { prefix, after, started: false, sender, queued_bytes });
+            all.insert(request_id, Watcher { prefix, after, started: false, sender, queued_bytes });
         }
         let from = Index(after.unwrap_or(u64::MAX));
-        if !self.0.inbox.put(Input::Request(Request::History(ticket, from))).await {
+        if !self.0.inbox.put(Input::Request(Request::History(request_id, from))).await {
             return Err(shutting_down());
         }
-        tokio::spawn(self.clone().send_keep_alives(ticket));
+        tokio::spawn(self.clone().send_keep_alives(request_id));
         Ok(ReceiverStream::new(receiver).map(move |response| {
             let taken = response.as_ref().map_or(0, bytes);
             queued_bytes.fetch_sub(taken, Ordering::Relaxed);
@@ -194,15 +194,15 @@ impl Service {
 
     /// Sends the current version to a watcher periodically, and closes the watch when this node
     /// stops or was removed from the cluster.
-    async fn send_keep_alives(self, ticket: Ticket) {
+    async fn send_keep_alives(self, request_id: RequestId) {
         let mut shutdown = self.0.shutdown.clone();
         loop {
             tokio::select! {
-                () = shutdown.requested() => return self.0.watchers.end(ticket, shutting_down()),
-                status = self.wait_for_removal() => return self.0.watchers.end(ticket, status),
+                () = shutdown.requested() => return self.0.watchers.end(request_id, shutting_down()),
+                status = self.wait_for_removal() => return self.0.watchers.end(request_id, status),
                 () = tokio::time::sleep(KEEP_ALIVE_INTERVAL) => (),
             }
-            if !self.0.watchers.send_keep_alive(ticket) {
+            if !self.0.watchers.send_keep_alive(request_id) {
                 return;
             }
         }
@@ -232,27 +232,28 @@ mod tests {
     }
 
     /// A watcher that has started after version 0, and the receiver of its responses.
-    fn started_watcher() -> (Watchers, Ticket, mpsc::Receiver<Result<pb::WatchResponse, Status>>) {
-        let (watchers, ticket) = (Watchers::default(), Ticket(1));
+    fn started_watcher() -> (Watchers, RequestId, mpsc::Receiver<Result<pb::WatchResponse, Status>>)
+    {
+        let (watchers, request_id) = (Watchers::default(), RequestId(1));
         let (sender, receiver) = mpsc::channel(QUEUE_LIMIT);
         let (prefix, after) = (b""[..].into(), Some(0));
         let watcher =
             Watcher { prefix, after, started: false, sender, queued_bytes: Arc::default() };
-        lock(&watchers.all).insert(ticket, watcher);
+        lock(&watchers.all).insert(request_id, watcher);
         // It receives nothing before it has started.
         watchers.send_events(&[event(1)]);
-        assert!(watchers.send_keep_alive(ticket));
-        watchers.send_history(ticket, Ok(vec![event(1)]), Index(1));
-        (watchers, ticket, receiver)
+        assert!(watchers.send_keep_alive(request_id));
+        watchers.send_history(request_id, Ok(vec![event(1)]), Index(1));
+        (watchers, request_id, receiver)
     }
 
     #[test]
     fn slow_watcher_is_disconnected_without_a_gap() {
-        let (watchers, ticket, mut receiver) = started_watcher();
+        let (watchers, request_id, mut receiver) = started_watcher();
         for version in 2..=2 * QUEUE_LIMIT as u64 {
             watchers.send_events(&[event(version)]);
         }
-        assert!(!watchers.send_keep_alive(ticket));
+        assert!(!watchers.send_keep_alive(request_id));
         let mut last = 0;
         while let Some(response) = receiver.blocking_recv() {
             let response = response.unwrap();
@@ -267,10 +268,10 @@ mod tests {
 
     #[test]
     fn installed_snapshot_ends_every_watch() {
-        let (watchers, ticket, mut receiver) = started_watcher();
+        let (watchers, request_id, mut receiver) = started_watcher();
         watchers.disconnect_all();
         watchers.send_events(&[event(9)]);
-        assert!(!watchers.send_keep_alive(ticket));
+        assert!(!watchers.send_keep_alive(request_id));
         while let Some(response) = receiver.blocking_recv() {
             assert!(response.unwrap().applied <= 1);
         }

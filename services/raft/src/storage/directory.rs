@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
-use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, open_folder, replace_file};
+use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, open_directory, replace_file};
 
 use super::{meta, segment, snapshot};
 
@@ -27,7 +27,7 @@ impl Directory {
         if !path.is_dir() {
             DirBuilder::new().recursive(true).mode(0o700).create(path).with_context(failed)?;
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-            let parent = open_folder(parent.unwrap_or(Path::new("."))).with_context(failed)?;
+            let parent = open_directory(parent.unwrap_or(Path::new("."))).with_context(failed)?;
             parent.sync_all().with_context(failed)?;
         }
         let lock = OpenOptions::new()
@@ -46,7 +46,7 @@ impl Directory {
             ),
             Err(TryLockError::Error(error)) => return Err(error).with_context(failed),
         }
-        let file = open_folder(path).with_context(failed)?;
+        let file = open_directory(path).with_context(failed)?;
         Ok(Self { path: path.to_owned(), file, _lock: lock })
     }
 

@@ -135,7 +135,7 @@ impl Writer {
             }
             Job::SnapshotWritten(name, outcome) => {
                 self.writing_snapshot = false;
-                // Callers that wait for the snapshot see a failure in `progress`.
+                // PendingRequests that wait for the snapshot see a failure in `progress`.
                 let _ = self.run_unless_failed(|writer| writer.snapshot_written(name, outcome));
             }
             Job::Close(done) => self.closing = Some(done),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
-use protocol::{NodeId, Ticket, Trace};
+use protocol::{NodeId, RequestId, Trace};
 use raft_protocol::store::{
     self, Action, Answer, Command, Condition, Event, Item, LeaseId, Ordinal, Part, Session,
     SessionId,
@@ -129,7 +129,7 @@ fn every_piece() -> Vec<Piece> {
 
 #[test]
 fn messages_survive_a_round_trip() {
-    let (term, index, ticket) = (Term(5), Index(4), Ticket(u64::MAX));
+    let (term, index, request_id) = (Term(5), Index(4), RequestId(u64::MAX));
     for (pre, transfer) in [(false, false), (true, false), (false, true)] {
         assert_round_trip(&Message::RequestVote { term, last: (index, Term(3)), pre, transfer });
         assert_round_trip(&Message::Vote { term, granted: transfer, pre });
@@ -157,19 +157,19 @@ fn messages_survive_a_round_trip() {
     assert_round_trip(&Message::Installing { term, last: index, wanted: 6 });
     assert_round_trip(&Message::TimeoutNow { term });
     for action in every_action() {
-        assert_round_trip(&Message::Propose(term, ticket, command(action)));
+        assert_round_trip(&Message::Propose(term, request_id, command(action)));
     }
     for answer in every_answer() {
-        assert_round_trip(&Message::Proposed(ticket, Ok(answer)));
+        assert_round_trip(&Message::Proposed(request_id, Ok(answer)));
     }
     for refusal in every_refusal() {
-        assert_round_trip(&Message::Proposed(ticket, Err(refusal.clone())));
-        assert_round_trip(&Message::Readable(ticket, Err(refusal.clone())));
-        assert_round_trip(&Message::Administered(ticket, Err(refusal)));
+        assert_round_trip(&Message::Proposed(request_id, Err(refusal.clone())));
+        assert_round_trip(&Message::Readable(request_id, Err(refusal.clone())));
+        assert_round_trip(&Message::Administered(request_id, Err(refusal)));
     }
-    assert_round_trip(&Message::ReadIndex(ticket));
-    assert_round_trip(&Message::Readable(ticket, Ok(index)));
-    assert_round_trip(&Message::Administered(ticket, Ok(())));
+    assert_round_trip(&Message::ReadIndex(request_id));
+    assert_round_trip(&Message::Readable(request_id, Ok(index)));
+    assert_round_trip(&Message::Administered(request_id, Ok(())));
     for change in [
         Change::Add(NodeId(4), "raft-4:50074".into(), Standing::Joining),
         Change::Add(NodeId(4), "raft-4:50074".into(), Standing::Learner),
@@ -178,7 +178,7 @@ fn messages_survive_a_round_trip() {
         Change::Transfer(None),
         Change::Transfer(Some(NodeId(4))),
     ] {
-        assert_round_trip(&Message::Administer(ticket, change));
+        assert_round_trip(&Message::Administer(request_id, change));
     }
 }
 
@@ -244,7 +244,7 @@ fn malformed_outcomes_are_rejected_by_field() {
         (Wire::Readable, Some(Outcome::Done(pb::Nothing {})), "outcome"),
         (Wire::Administered, Some(Outcome::Index(1)), "outcome"),
     ] {
-        let message = Some(wire(pb::Outcome { ticket: 1, outcome }));
+        let message = Some(wire(pb::Outcome { request_id: 1, outcome }));
         assert_eq!(field(decode(pb::LinkRequest { message }, PEER)), expected);
     }
 }

@@ -21,7 +21,7 @@ pub(crate) const NODE: &str = env!("CARGO_BIN_EXE_raft-node");
 /// Keeps the leader in office when heartbeats are late, as on a busy machine. The first election
 /// takes as long.
 pub(crate) const PATIENT: [(&str, &str); 2] =
-    [("RAFT_ELECTION_LEAST_MS", "4000"), ("RAFT_ELECTION_MOST_MS", "5000")];
+    [("RAFT_ELECTION_MIN_MS", "4000"), ("RAFT_ELECTION_MAX_MS", "5000")];
 
 pub(crate) struct Cluster {
     pub(crate) folder: TempDir,

@@ -13,7 +13,7 @@ use testing::commands::Shell;
 use crate::cluster::{Cluster, PATIENT, TEST_TIMEOUT, put};
 
 async fn start(nodes: u64, timeouts: &[(&'static str, &str)]) -> (Cluster, Shell) {
-    let variables = [&[("CHASSIS_FAULTS", "on")][..], timeouts].concat();
+    let variables = [&[("ENSEMBLE_FAULTS", "on")][..], timeouts].concat();
     let cluster = Cluster::start(nodes, &variables).await;
     let shell = Shell::new(&COMMANDS, &cluster.addresses());
     (cluster, shell)

@@ -1,4 +1,4 @@
-//! The guarantees for users while nodes fail and return, as far as `ensemble prove raft` does not
+//! The guarantees for users while nodes fail and return, as far as `ensemble test raft` does not
 //! cover them.
 
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The clients of `ensemble prove raft`, for tests with faults of their own.
+//! The clients of `ensemble test raft`, for tests with faults of their own.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use raft::WORKLOAD;
 use crate::cluster::{Cluster, TEST_TIMEOUT};
 use testing::commands::frontend;
 
-pub(crate) struct Load(prove::Load);
+pub(crate) struct Load(fault_test::Load);
 
 impl Load {
     /// Starts clients, which call until [`Self::end`].
     pub(crate) fn start(cluster: &Cluster, clients: u64) -> Self {
         // The deadline is shorter than an outage, so that some outcomes are unknown.
         let frontend = frontend(&cluster.addresses(), Duration::from_millis(700));
-        Self(prove::Load::start(&WORKLOAD, frontend, 1, clients, Duration::from_millis(1)))
+        Self(fault_test::Load::start(&WORKLOAD, frontend, 1, clients, Duration::from_millis(1)))
     }
 
     /// Waits until this many more calls were answered.
@@ -26,8 +26,8 @@ impl Load {
     /// Stops the clients and checks the guarantees on their history.
     pub(crate) async fn end(self) {
         let history = self.0.end(&WORKLOAD).await.unwrap();
-        for judgement in (WORKLOAD.judge)(&history) {
-            assert_eq!(judgement.holds(), Some(true), "{judgement:?}");
+        for result in (WORKLOAD.judge)(&history) {
+            assert_eq!(result.holds(), Some(true), "{result:?}");
         }
     }
 }

@@ -31,7 +31,10 @@ impl Cluster {
     pub(super) async fn start(folder: TempDir, workers: usize) -> anyhow::Result<Self> {
         let [address, rest_address] = free_addresses();
         let mut command = Command::new(env!("CARGO_BIN_EXE_task-master"));
-        command.env_clear().env("CHASSIS_TIED", "on").env("TASKS_ADDRESS", address.to_string());
+        command
+            .env_clear()
+            .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
+            .env("TASKS_ADDRESS", address.to_string());
         command.env("TASKS_REST_ADDRESS", rest_address.to_string());
         command.env("TASKS_DATABASE", folder.path().join("tasks.db"));
         let mut master = Process::start("task-master", command)?;
@@ -40,7 +43,10 @@ impl Cluster {
         for number in 1..=workers {
             let [own] = free_addresses::<1>();
             let mut command = Command::new(env!("CARGO_BIN_EXE_task-worker"));
-            command.env_clear().env("CHASSIS_TIED", "on").env("TASKS_ID", number.to_string());
+            command
+                .env_clear()
+                .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
+                .env("TASKS_ID", number.to_string());
             command.env("TASKS_ADDRESS", own.to_string());
             command.env("TASKS_MASTERS", address.to_string());
             command.env("TMPDIR", folder.path());

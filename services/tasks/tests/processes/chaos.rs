@@ -1,11 +1,11 @@
-//! Kills masters, workers and the database at any moment, while the clients of `ensemble prove
+//! Kills masters, workers and the database at any moment, while the clients of `ensemble test
 //! tasks` submit tasks. Every accepted task must succeed once, and run again only because its
 //! worker was lost.
 
 use std::env;
 use std::time::{Duration, Instant};
 
-use prove::Load;
+use fault_test::Load;
 use tasks::WORKLOAD;
 use tasks::task::Details;
 use testing::commands::frontend;
@@ -61,8 +61,8 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
     }
     let history = load.end(&WORKLOAD).await.unwrap();
     assert_eq!(history.calls.iter().find(|call| call.answer().is_none()), None);
-    for judgement in (WORKLOAD.judge)(&history) {
-        assert_eq!(judgement.holds(), Some(true), "{judgement:?}");
+    for result in (WORKLOAD.judge)(&history) {
+        assert_eq!(result.holds(), Some(true), "{result:?}");
     }
     let (client, shell) = (cluster.client(), cluster.shell());
     let mut checks = JoinSet::new();

@@ -57,7 +57,7 @@ impl Cluster {
 
     fn settings(&self, names: &[&str]) -> Vec<(&'static str, String)> {
         let given = self.settings.iter().filter(|(name, _)| {
-            names.contains(name) || name.starts_with("CHASSIS_") || *name == "TASKS_TOKEN"
+            names.contains(name) || name.starts_with("ENSEMBLE_") || *name == "TASKS_TOKEN"
         });
         given.cloned().collect()
     }

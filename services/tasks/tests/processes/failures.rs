@@ -165,7 +165,7 @@ async fn cancelled_task_leaves_no_process_behind() {
 #[tokio::test]
 async fn stopped_worker_drains_and_returns_what_takes_too_long() {
     // A busy machine returns the task within the second half.
-    let mut cluster = Cluster::start(1, &[("CHASSIS_GRACE_MS", "6000"), LONG_LEASE]);
+    let mut cluster = Cluster::start(1, &[("ENSEMBLE_GRACE_MS", "6000"), LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     let worker = cluster.workers[0].as_mut().unwrap();
     worker.signal(Signal::TERM);

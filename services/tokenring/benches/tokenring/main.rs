@@ -156,7 +156,7 @@ async fn deaths(cli: &Cli, pace: Pace) -> anyhow::Result<Vec<Section>> {
 async fn idle(cli: &Cli, pace: Pace) -> anyhow::Result<Vec<Section>> {
     let ring = Servers::start(cli, Kind::Ours).await?;
     sleep(Duration::from_secs(1)).await;
-    let used = usage::processor_percent(&ring.processes, pace.idle).await?;
+    let used = usage::cpu_percent(&ring.processes, pace.idle).await?;
     let memory = usage::largest_memory(&ring.processes)?;
     let mut section = Section::new("idle", "");
     section.add(Figure::new("five nodes", "% of a core", used).goal(Goal::AtMost(0.5)));

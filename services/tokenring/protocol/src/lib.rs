@@ -33,10 +33,11 @@ mod view;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::{Input, NodeId, Outbox, Protocol, Ticket};
+use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 
 pub use self::messages::{
-    Event, Here, Join, Lock, Member, Message, Notice, Reason, Refusal, Request, Ring, Token, Want,
+    Event, Here, Join, Lock, Member, Message, Notification, Reason, Refusal, Request, Ring, Token,
+    Want,
 };
 pub use self::number::{HOPS, ID_LIMIT, Number};
 pub use self::view::{LockView, MemberView, View};
@@ -92,7 +93,7 @@ pub struct TokenRing {
     /// had the token.
     must_tell: bool,
     token: Option<Held>,
-    callers: VecDeque<(Ticket, Lock)>,
+    callers: VecDeque<(RequestId, Lock)>,
     is_leaving: bool,
     locks: u64,
     revoked: u64,
@@ -209,7 +210,7 @@ impl TokenRing {
         self.silent.extend(self.passed_to.take());
         self.must_tell = true;
         let number = self.new_round(0);
-        out.notify(Notice::Event(Event::Created(number)));
+        out.notify(Notification::Event(Event::Created(number)));
         self.hold(Token { number, wanting: BTreeSet::new(), quiet_ms: 0 }, true, out);
         out.arm(Timer::Beat, STAGGER);
     }
@@ -241,7 +242,7 @@ impl TokenRing {
         if quiet < self.config.beat && !self.must_tell {
             out.arm(Timer::Beat, self.config.beat - quiet);
         } else {
-            out.notify(Notice::Event(Event::Received(number)));
+            out.notify(Notification::Event(Event::Received(number)));
             self.tell_where(out);
         }
         self.serve(out);
@@ -261,7 +262,7 @@ impl TokenRing {
         if let Some((number, _)) = self.token.as_mut().and_then(|held| held.lock.take()) {
             self.revoked += 1;
             out.disarm(Timer::Lease);
-            out.notify(Notice::Revoked(number, reason));
+            out.notify(Notification::Revoked(number, reason));
         }
     }
 
@@ -298,14 +299,14 @@ impl TokenRing {
     }
 
     fn lock_next(&mut self, out: &mut Outbox<Self>) {
-        let Some((ticket, lock)) = self.callers.pop_front() else { return };
+        let Some((request_id, lock)) = self.callers.pop_front() else { return };
         let number = self.next_number(out);
         let Some(held) = &mut self.token else { return };
         out.arm(Timer::Lease, lock.lease);
         held.turns = held.turns.saturating_sub(1);
         held.lock = Some((number, lock));
         self.locks += 1;
-        out.notify(Notice::Settled(ticket, Ok(number)));
+        out.notify(Notification::Settled(request_id, Ok(number)));
         self.refuse_callers(Refusal::Taken, |lock| lock.is_try, out);
     }
 
@@ -384,7 +385,7 @@ impl TokenRing {
         if self.ring != here.ring {
             self.ring = here.ring;
             self.ring.entry(self.me()).or_insert_with(|| self.config.ring[&self.config.me].clone());
-            out.notify(Notice::Ring(self.ring.clone()));
+            out.notify(Notification::Ring(self.ring.clone()));
         }
         if here.is_locked {
             self.refuse_callers(Refusal::Taken, |lock| lock.is_try, out);
@@ -460,7 +461,7 @@ impl TokenRing {
         }
         if !is_known {
             self.ring.insert(node, member);
-            out.notify(Notice::Ring(self.ring.clone()));
+            out.notify(Notification::Ring(self.ring.clone()));
         }
         self.tell_where(out);
     }
@@ -468,16 +469,16 @@ impl TokenRing {
     /// A node is stopping.
     fn hear_leave(&mut self, node: NodeId, out: &mut Outbox<Self>) {
         self.silent.insert(node);
-        out.notify(Notice::Event(Event::Silent(node)));
+        out.notify(Notification::Event(Event::Silent(node)));
         if self.token.is_some() && self.ring.remove(&node).is_some() {
-            out.notify(Notice::Ring(self.ring.clone()));
+            out.notify(Notification::Ring(self.ring.clone()));
         }
     }
 
     /// A node cannot be reached.
     fn lose(&mut self, node: NodeId, out: &mut Outbox<Self>) {
         if self.ring.contains_key(&node) && self.silent.insert(node) {
-            out.notify(Notice::Event(Event::Silent(node)));
+            out.notify(Notification::Event(Event::Silent(node)));
             self.must_tell = true;
             self.tell_where(out);
         }
@@ -491,7 +492,7 @@ impl TokenRing {
             self.passed_to = None;
         }
         if self.silent.remove(&from) {
-            out.notify(Notice::Event(Event::Returned(from)));
+            out.notify(Notification::Event(Event::Returned(from)));
         }
         match message {
             Message::Token(token) => self.receive_token(token, out),
@@ -506,7 +507,7 @@ impl TokenRing {
     }
 
     /// A caller wants the lock.
-    fn lock(&mut self, ticket: Ticket, lock: Lock, out: &mut Outbox<Self>) {
+    fn lock(&mut self, request_id: RequestId, lock: Lock, out: &mut Outbox<Self>) {
         let is_taken = self.token.as_ref().is_some_and(|held| held.lock.is_some());
         let refusal = match () {
             () if self.is_leaving => Refusal::Stopping,
@@ -514,7 +515,7 @@ impl TokenRing {
             () if lock.is_try && is_taken => Refusal::Taken,
             () => {
                 let is_first = self.callers.is_empty() || lock.is_try;
-                self.callers.push_back((ticket, lock));
+                self.callers.push_back((request_id, lock));
                 match self.token {
                     Some(_) => self.serve(out),
                     None if is_first => self.want_token(out),
@@ -523,7 +524,7 @@ impl TokenRing {
                 return;
             }
         };
-        out.notify(Notice::Settled(ticket, Err(refusal)));
+        out.notify(Notification::Settled(request_id, Err(refusal)));
     }
 
     fn refuse_callers(
@@ -532,10 +533,10 @@ impl TokenRing {
         which: impl Fn(&Lock) -> bool,
         out: &mut Outbox<Self>,
     ) {
-        self.callers.retain(|(ticket, lock)| {
+        self.callers.retain(|(request_id, lock)| {
             let is_refused = which(lock);
             if is_refused {
-                out.notify(Notice::Settled(*ticket, Err(refusal)));
+                out.notify(Notification::Settled(*request_id, Err(refusal)));
             }
             !is_refused
         });
@@ -547,13 +548,13 @@ impl TokenRing {
         lock.as_ref().is_some_and(|(held, _)| *held == number).then_some(lock)
     }
 
-    fn renew(&mut self, ticket: Ticket, number: Number, out: &mut Outbox<Self>) {
+    fn renew(&mut self, request_id: RequestId, number: Number, out: &mut Outbox<Self>) {
         let lease = self.held_lock(number).and_then(|lock| Some(lock.as_ref()?.1.lease));
         if let Some(lease) = lease {
             out.arm(Timer::Lease, lease);
         }
         let outcome = lease.map(|_| number).ok_or(Refusal::NotHeld);
-        out.notify(Notice::Settled(ticket, outcome));
+        out.notify(Notification::Settled(request_id, outcome));
     }
 
     fn abandon(&mut self, number: Number, out: &mut Outbox<Self>) {
@@ -562,31 +563,31 @@ impl TokenRing {
         }
     }
 
-    fn unlock(&mut self, ticket: Ticket, number: Number, out: &mut Outbox<Self>) {
+    fn unlock(&mut self, request_id: RequestId, number: Number, out: &mut Outbox<Self>) {
         let released = self.held_lock(number).and_then(Option::take);
         let outcome = released.map(|_| number).ok_or(Refusal::NotHeld);
-        out.notify(Notice::Settled(ticket, outcome));
+        out.notify(Notification::Settled(request_id, outcome));
         if outcome.is_ok() {
             out.disarm(Timer::Lease);
             self.serve(out);
         }
     }
 
-    fn start(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
+    fn start(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         if self.holder.is_none() {
             self.create_token(out);
         }
-        out.notify(Notice::Settled(ticket, Ok(self.newest)));
+        out.notify(Notification::Settled(request_id, Ok(self.newest)));
     }
 
-    fn leave(&mut self, ticket: Ticket, out: &mut Outbox<Self>) {
+    fn leave(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         self.is_leaving = true;
         self.refuse_callers(Refusal::Stopping, |_| true, out);
         self.revoke(Reason::Stopping, out);
         self.serve(out);
         self.beat(out);
         self.send_to_others(&Message::Leave, out);
-        out.notify(Notice::Settled(ticket, Ok(self.newest)));
+        out.notify(Notification::Settled(request_id, Ok(self.newest)));
     }
 }
 
@@ -594,7 +595,7 @@ impl Protocol for TokenRing {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Notice;
+    type Notification = Notification;
     /// A round in which this node takes part.
     type Record = u64;
     type View = View;
@@ -615,15 +616,19 @@ impl Protocol for TokenRing {
                 self.revoke(Reason::Expired, out);
                 self.serve(out);
             }
-            Input::Request(Request::Lock(ticket, lock)) => self.lock(ticket, lock, out),
-            Input::Request(Request::Cancel(ticket)) => {
-                self.callers.retain(|(waiting, _)| *waiting != ticket);
+            Input::Request(Request::Lock(request_id, lock)) => self.lock(request_id, lock, out),
+            Input::Request(Request::Cancel(request_id)) => {
+                self.callers.retain(|(waiting, _)| *waiting != request_id);
             }
-            Input::Request(Request::Renew(ticket, number)) => self.renew(ticket, number, out),
+            Input::Request(Request::Renew(request_id, number)) => {
+                self.renew(request_id, number, out)
+            }
             Input::Request(Request::Abandon(number)) => self.abandon(number, out),
-            Input::Request(Request::Unlock(ticket, number)) => self.unlock(ticket, number, out),
-            Input::Request(Request::Start(ticket)) => self.start(ticket, out),
-            Input::Request(Request::Leave(ticket)) => self.leave(ticket, out),
+            Input::Request(Request::Unlock(request_id, number)) => {
+                self.unlock(request_id, number, out)
+            }
+            Input::Request(Request::Start(request_id)) => self.start(request_id, out),
+            Input::Request(Request::Leave(request_id)) => self.leave(request_id, out),
         }
     }
 

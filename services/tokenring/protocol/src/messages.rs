@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::{NodeId, Ticket};
+use protocol::{NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
 use crate::Number;
@@ -94,20 +94,20 @@ pub struct Join {
 #[derive(Clone, Debug)]
 pub enum Request {
     /// Wants the lock. The outcome is its number.
-    Lock(Ticket, Lock),
+    Lock(RequestId, Lock),
     /// The caller no longer waits.
-    Cancel(Ticket),
+    Cancel(RequestId),
     /// Keeps the lock with this number for another lease.
-    Renew(Ticket, Number),
+    Renew(RequestId, Number),
     /// The caller with this lock seems to be gone. It lasts for another second, in case the caller
     /// renews it.
     Abandon(Number),
     /// Releases the lock with this number.
-    Unlock(Ticket, Number),
+    Unlock(RequestId, Number),
     /// Creates the token if there is none. The outcome is its number.
-    Start(Ticket),
+    Start(RequestId),
     /// Hands the token over, because this node is stopping. The outcome says that it has.
-    Leave(Ticket),
+    Leave(RequestId),
 }
 
 /// The terms on which a caller wants the lock.
@@ -123,9 +123,9 @@ pub struct Lock {
 
 /// A notification for local callers.
 #[derive(Clone, Debug)]
-pub enum Notice {
+pub enum Notification {
     /// The outcome of a request.
-    Settled(Ticket, Result<Number, Refusal>),
+    Settled(RequestId, Result<Number, Refusal>),
     /// The caller with this lock has lost it.
     Revoked(Number, Reason),
     /// The ring has changed.

@@ -122,7 +122,10 @@ impl Stage {
         for (side, key) in [(21_302, None), (21_303, Some(KEY))] {
             let mut command = stage.command(SERVER, env!("CARGO_BIN_EXE_transfer-server"));
             let address = if key.is_some() { sealed(server) } else { server };
-            command.env_clear().env("CHASSIS_TIED", "on").env("TRANSFER_RESERVE_MIB", "0");
+            command
+                .env_clear()
+                .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
+                .env("TRANSFER_RESERVE_MIB", "0");
             command.env("TRANSFER_ADDRESS", address.to_string());
             command.env("TRANSFER_SIDE_ADDRESS", format!("127.0.0.1:{side}"));
             command.env("TRANSFER_DIRECTORY", stage.folder.path().join("files"));

@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use crate::path::BASE;
-use crate::{Notice, Part, Port, Record, Timer, View};
+use crate::{Notification, Part, Port, Record, Timer, View};
 
 /// Pauses between retries, and their number.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -211,11 +211,11 @@ impl Sender {
         let header = format!("d | {next} | ").len() as u64;
         let length = self.buffer.saturating_sub(header).min(self.size - self.done);
         if self.done == self.size {
-            port.out.notify(Notice::Done);
-            port.out.notify(Notice::Closed);
+            port.out.notify(Notification::Done);
+            port.out.notify(Notification::Closed);
         } else if length == 0 {
             let reason = format!("the server takes messages of {} bytes: too short", self.buffer);
-            port.out.notify(Notice::Failed(reason));
+            port.out.notify(Notification::Failed(reason));
         } else {
             let part = Part { at: self.done, length };
             self.message = Message::Data { seqno: next, part, style: self.style };
@@ -232,7 +232,7 @@ impl Sender {
         if self.retries <= RETRY_LIMIT {
             return self.send(port);
         }
-        port.out.notify(Notice::Failed(format!("no answer after {RETRY_LIMIT} retries")));
+        port.out.notify(Notification::Failed(format!("no answer after {RETRY_LIMIT} retries")));
     }
 
     pub(crate) fn view(&self) -> View {
@@ -265,7 +265,7 @@ impl Receiver {
         if 0 < self.size || self.is_stored {
             port.send_document(Message::Ack { next: self.first, buffer, style: self.style });
         } else {
-            port.out.notify(Notice::Store);
+            port.out.notify(Notification::Store);
         }
     }
 
@@ -277,7 +277,7 @@ impl Receiver {
         if seqno == self.next {
             if part.length > self.size - self.done {
                 let reason = format!("the client sends more than its {} bytes", self.size);
-                return port.out.notify(Notice::Failed(reason));
+                return port.out.notify(Notification::Failed(reason));
             }
             self.next += 1;
             if 0 < part.length {
@@ -286,7 +286,7 @@ impl Receiver {
                 self.pacer.count(now, part.length);
                 if self.done == self.size {
                     // The last message is acknowledged when the file has its name.
-                    return port.out.notify(Notice::Store);
+                    return port.out.notify(Notification::Store);
                 }
             }
         }

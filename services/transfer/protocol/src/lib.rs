@@ -99,11 +99,11 @@ pub enum Timer {
 /// Input from the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// The file to write to has so many bytes from an earlier transfer. Answers [`Notice::Found`].
+    /// The file to write to has so many bytes from an earlier transfer. Answers [`Notification::Found`].
     Resume(u64),
     /// The hash of the whole file.
     Hashed(String),
-    /// The file has its name. Answers [`Notice::Store`].
+    /// The file has its name. Answers [`Notification::Store`].
     Stored,
     /// The driver cannot go on.
     Fail(String),
@@ -113,7 +113,7 @@ pub enum Request {
 
 /// Output for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum Notification {
     /// The server has the file that this client wants.
     Found(Welcome),
     /// Every byte has arrived: give the file its name.
@@ -376,12 +376,12 @@ impl Transfer {
         let document::Message::Ack { next: 1, buffer, style } = ack else { return };
         if *resume {
             let reason = "this server speaks the protocol of Lab 1: leave out --resume";
-            return port.out.notify(Notice::Failed(reason.to_owned()));
+            return port.out.notify(Notification::Failed(reason.to_owned()));
         }
         let mut sender = document::Sender::new(name.clone(), *size, style, greeting.limit);
         if style == Style::Bare && Style::of_attempt(sent - GREETING_LIMIT) == Style::Spaced {
             // This server has taken our spaces for a part of the name, so we start again.
-            port.out.notify(Notice::ChangePort);
+            port.out.notify(Notification::ChangePort);
             port.out.arm(Timer::Retry, GREETING_INTERVAL);
         } else {
             sender.acknowledge(now, 1, buffer, port);
@@ -438,8 +438,8 @@ impl Transfer {
                 }
             }
             (Phase::Sending(_), Message::Stored) => {
-                port.out.notify(Notice::Done);
-                port.out.notify(Notice::Closed);
+                port.out.notify(Notification::Done);
+                port.out.notify(Notification::Closed);
             }
             (Phase::Stored(_), Message::Data { .. } | Message::Whole { .. }) => {
                 port.send(Message::Stored);
@@ -447,12 +447,12 @@ impl Transfer {
             (_, Message::Unknown) => self.greet_again(port),
             (phase, Message::Refused(reason)) => {
                 if matches!(phase, Phase::Receiving(_)) {
-                    port.out.notify(Notice::Discard);
+                    port.out.notify(Notification::Discard);
                 }
-                port.out.notify(Notice::Failed(reason));
+                port.out.notify(Notification::Failed(reason));
             }
             (_, Message::Interrupted) => {
-                port.out.notify(Notice::Failed("the client was interrupted".to_owned()));
+                port.out.notify(Notification::Failed("the client was interrupted".to_owned()));
             }
             (phase, Message::Document(message)) => phase.receive_document(now, message, port),
             // Late or repeated.
@@ -474,7 +474,7 @@ impl Transfer {
                 Phase::Sending(sender.into())
             }
             Action::Get { .. } => {
-                port.out.notify(Notice::Found(welcome.clone()));
+                port.out.notify(Notification::Found(welcome.clone()));
                 Phase::Found(welcome)
             }
         };
@@ -509,8 +509,8 @@ impl Transfer {
                 if !self.is_stop_and_wait() {
                     port.send(Message::Refused(reason.clone()));
                 }
-                port.out.notify(Notice::Discard);
-                port.out.notify(Notice::Failed(reason));
+                port.out.notify(Notification::Discard);
+                port.out.notify(Notification::Failed(reason));
             }
             (Phase::SendingToDocument(_), Request::Interrupt) => (),
             (_, Request::Interrupt) => port.send(Message::Interrupted),
@@ -520,7 +520,7 @@ impl Transfer {
 
     /// Keeps a finished transfer for a peer that has missed the last message.
     fn linger(&mut self, port: &mut Port<'_>) {
-        port.out.notify(Notice::Done);
+        port.out.notify(Notification::Done);
         if let Phase::Receiving(receiver) = &self.phase {
             self.phase = Phase::Stored(receiver.view());
         }
@@ -533,18 +533,18 @@ impl Transfer {
         let Phase::Receiving(receiver) = &self.phase else { return };
         match receiver.is_whole() {
             None => (),
-            Some(true) => port.out.notify(Notice::Store),
+            Some(true) => port.out.notify(Notification::Store),
             Some(false) if receiver.from == 0 => {
                 let reason = "the file has changed while it was sent: send it again".to_owned();
                 self.handle(Request::Fail(reason), port);
             }
             Some(false) => {
-                port.out.notify(Notice::Discard);
+                port.out.notify(Notification::Discard);
                 match self.side {
                     Side::Client { .. } => self.greet_again(port),
                     Side::Server { .. } | Side::Document(_) => {
                         port.send(Message::Unknown);
-                        port.out.notify(Notice::Closed);
+                        port.out.notify(Notification::Closed);
                     }
                 }
             }
@@ -558,18 +558,18 @@ impl Transfer {
             return port.out.arm(Timer::Silence, left);
         }
         match (&self.phase, &self.side) {
-            (Phase::Stored(_), _) => port.out.notify(Notice::Closed),
+            (Phase::Stored(_), _) => port.out.notify(Notification::Closed),
             (Phase::ReceivingFromDocument(receiver), _) if receiver.is_stored => {
-                port.out.notify(Notice::Closed);
+                port.out.notify(Notification::Closed);
             }
             // The client has left, and its last message was lost.
             (Phase::Sending(sender), Side::Server { .. }) if sender.has_arrived() => {
-                port.out.notify(Notice::Done);
-                port.out.notify(Notice::Closed);
+                port.out.notify(Notification::Done);
+                port.out.notify(Notification::Closed);
             }
             _ => {
                 let seconds = self.patience.as_secs_f32();
-                port.out.notify(Notice::Failed(format!("no answer for {seconds} s")));
+                port.out.notify(Notification::Failed(format!("no answer for {seconds} s")));
             }
         }
     }
@@ -595,7 +595,7 @@ impl Protocol for Transfer {
     type Message = Packet;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Notice;
+    type Notification = Notification;
     type Record = Record;
     type View = View;
 

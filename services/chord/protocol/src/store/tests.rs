@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::Ticket;
+use protocol::RequestId;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -19,7 +19,7 @@ type Plain = BTreeMap<(Id, Key), (Stamp, State)>;
 type State = Result<Vec<u8>, Duration>;
 
 fn stamp(version: u64, origin: u64) -> Stamp {
-    Stamp { version, write: WriteId { origin: Id(origin), ticket: Ticket(7) } }
+    Stamp { version, write: WriteId { origin: Id(origin), request_id: RequestId(7) } }
 }
 
 fn item(id: u64, key: &str, version: u64, value: usize) -> Item {

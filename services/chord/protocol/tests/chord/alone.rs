@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use chord_protocol::{
     Action, Answer, Body, Chord, Config, Content, Decline, Description, Fingerprint, HOPS_LIMIT,
-    Hop, Id, Interval, Item, Key, MemberCount, Message, Mode, Notice, Outcome, Page, Peer,
+    Hop, Id, Interval, Item, Key, MemberCount, Message, Mode, Notification, Outcome, Page, Peer,
     Question, Reason, Refusal, Request, Route, Stamp, Timer, WriteId,
 };
-use protocol::{Effect, Input, Outbox, Protocol as _, Ticket, Trace};
+use protocol::{Effect, Input, Outbox, Protocol as _, RequestId, Trace};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
@@ -20,10 +20,10 @@ const BITS: u32 = 16;
 struct TestNode {
     node: Chord,
     now: Duration,
-    questions: Vec<(Peer, Ticket, Question)>,
+    questions: Vec<(Peer, RequestId, Question)>,
     answers: Vec<Answer>,
     timers: Vec<Timer>,
-    notices: Vec<Notice>,
+    notifications: Vec<Notification>,
     routes: Vec<Route>,
     counts: Vec<MemberCount>,
 }
@@ -38,7 +38,7 @@ impl TestNode {
             questions: Vec::new(),
             answers: Vec::new(),
             timers: Vec::new(),
-            notices: Vec::new(),
+            notifications: Vec::new(),
             routes: Vec::new(),
             counts: Vec::new(),
         };
@@ -51,8 +51,11 @@ impl TestNode {
         self.node.step(self.now, input, &mut out);
         for effect in out.drain() {
             match effect {
-                Effect::Send(_, Message { to, body: Body::Question { ticket, question }, .. }) => {
-                    self.questions.push((to, ticket, question));
+                Effect::Send(
+                    _,
+                    Message { to, body: Body::Question { request_id, question }, .. },
+                ) => {
+                    self.questions.push((to, request_id, question));
                 }
                 Effect::Send(_, Message { body: Body::Answer { answer, .. }, .. }) => {
                     self.answers.push(answer);
@@ -64,7 +67,7 @@ impl TestNode {
                     self.counts.push(count);
                 }
                 Effect::Arm(timer, _) => self.timers.push(timer),
-                Effect::Notify(notice) => self.notices.push(notice),
+                Effect::Notify(notification) => self.notifications.push(notification),
                 Effect::Send(..) | Effect::Disarm(_) | Effect::Persist(_) => (),
             }
         }
@@ -81,14 +84,14 @@ impl TestNode {
         self.handle(Input::Message(from.node(), Message { from, to, body }));
     }
 
-    fn ask(&mut self, from: u64, ticket: u64, question: Question) {
-        self.receive(from, Body::Question { ticket: Ticket(ticket), question });
+    fn ask(&mut self, from: u64, request_id: u64, question: Question) {
+        self.receive(from, Body::Question { request_id: RequestId(request_id), question });
     }
 
     fn answer(&mut self, of: u64, answer: Answer) {
         let at = self.questions.iter().rposition(|(to, ..)| *to == peer(of)).expect("it was asked");
-        let (_, ticket, _) = self.questions.remove(at);
-        self.receive(of, Body::Answer { ticket, answer });
+        let (_, request_id, _) = self.questions.remove(at);
+        self.receive(of, Body::Answer { request_id, answer });
     }
 
     /// Lets node 24 answer that it has the same keys. Returns the interval that is then ready.
@@ -101,8 +104,8 @@ impl TestNode {
     /// Waits for the timeout of all pending questions.
     fn time_out_all(&mut self) {
         self.now += ms(500);
-        for (_, ticket, _) in std::mem::take(&mut self.questions) {
-            self.handle(Input::Timeout(Timer::Patience(ticket)));
+        for (_, request_id, _) in std::mem::take(&mut self.questions) {
+            self.handle(Input::Timeout(Timer::Patience(request_id)));
         }
     }
 
@@ -111,10 +114,10 @@ impl TestNode {
         std::mem::take(&mut self.questions).into_iter().map(|(to, ..)| to.id.0).collect()
     }
 
-    fn perform(&mut self, from: u64, ticket: u64, action: Action) {
+    fn perform(&mut self, from: u64, request_id: u64, action: Action) {
         let operation = operation(Id(12), b"key".as_slice(), action);
-        let write = WriteId { origin: Id(from), ticket: Ticket(ticket) };
-        self.ask(from, ticket, Question::Perform { write, operation });
+        let write = WriteId { origin: Id(from), request_id: RequestId(request_id) };
+        self.ask(from, request_id, Question::Perform { write, operation });
     }
 
     fn member(me: u64, before: u64, after: u64) -> Self {
@@ -179,11 +182,11 @@ fn node_starts_a_ring_after_contacts_were_silent() {
 fn member_that_answers_late_is_not_silent() {
     let config = Config { founds_after: Some(seconds(10)), ..Config::of(peer(16), BITS) };
     let mut test = TestNode::start(config, &[8]);
-    let ticket = test.questions.last().expect("it was asked").1;
+    let request_id = test.questions.last().expect("it was asked").1;
     test.time_out_all();
     test.now = seconds(9);
     let answer = Answer::Stepped(Some((peer(24), Reason::Responsible)));
-    test.receive(8, Body::Answer { ticket, answer });
+    test.receive(8, Body::Answer { request_id, answer });
     for (at, starts) in [(18, false), (20, true)] {
         test.stabilise_at(seconds(at));
         test.time_out_all();
@@ -219,7 +222,7 @@ fn joining_node_asks_a_contact_again_whose_address_led_to_another_node() {
 fn only_the_owner_accepts_offered_items() {
     let mut test = TestNode::member(16, 8, 24);
     let key = Key::from(b"key".as_slice());
-    let stamp = Stamp { version: 1, write: WriteId { origin: Id(24), ticket: Ticket(3) } };
+    let stamp = Stamp { version: 1, write: WriteId { origin: Id(24), request_id: RequestId(3) } };
     for (place, taken) in [(9, true), (16, true), (8, false), (17, false)] {
         let stamps = vec![(Id(place), key.clone(), stamp)];
         let (first, last) = (Id(place), Id(place));
@@ -254,7 +257,9 @@ fn leaving_node_waits_for_writes_and_for_its_successor() {
     test.answer(24, Answer::Kept(true));
     assert_eq!(test.answers.pop(), Some(Answer::Performed(Outcome::Saved)));
     test.answer(24, Answer::Compared(None));
-    let left = |test: &TestNode| test.notices.iter().any(|notice| matches!(notice, Notice::Left));
+    let left = |test: &TestNode| {
+        test.notifications.iter().any(|notification| matches!(notification, Notification::Left))
+    };
     for at in [2, 3] {
         // Both neighbours are told, but only the successor must acknowledge.
         let farewells =
@@ -280,15 +285,18 @@ fn leaving_node_finishes_its_requests_and_rejects_new_ones() {
     test.answer(24, described(Some(16)));
     assert_eq!(test.drain_receivers(), [], "nothing is handed over yet");
     let find = operation(Id(20), Key::default(), Action::Find);
-    let late = Request::Perform(Ticket(10), find, Mode::Iterative, seconds(10));
+    let late = Request::Perform(RequestId(10), find, Mode::Iterative, seconds(10));
     test.handle(Input::Request(late));
-    let told = test.notices.pop();
+    let told = test.notifications.pop();
     let refused = Err(Refusal::Unready);
-    assert!(matches!(&told, Some(Notice::Performed(Ticket(10), it)) if *it == refused), "{told:?}");
+    assert!(
+        matches!(&told, Some(Notification::Performed(RequestId(10), it)) if *it == refused),
+        "{told:?}"
+    );
     test.questions.push(perform);
     test.answer(24, Answer::Performed(Outcome::Saved));
-    let told = test.notices.pop();
-    assert!(matches!(told, Some(Notice::Performed(Ticket(9), Ok(_)))), "{told:?}");
+    let told = test.notifications.pop();
+    assert!(matches!(told, Some(Notification::Performed(RequestId(9), Ok(_)))), "{told:?}");
     assert!(matches!(test.questions.pop(), Some((_, _, Question::Compare { .. }))));
 }
 
@@ -296,8 +304,8 @@ fn leaving_node_finishes_its_requests_and_rejects_new_ones() {
 fn retried_write_does_not_undo_a_later_one() {
     let mut test = TestNode::member(16, 8, 24);
     let value = |value: &'static str| Action::Overwrite(value.as_bytes().into());
-    for (ticket, action) in [(5, value("old")), (6, value("new")), (5, value("old"))] {
-        test.perform(8, ticket, action);
+    for (request_id, action) in [(5, value("old")), (6, value("new")), (5, value("old"))] {
+        test.perform(8, request_id, action);
         if matches!(test.questions.last(), Some((_, _, Question::Keep(_)))) {
             test.answer(24, Answer::Kept(true));
         }
@@ -372,8 +380,8 @@ fn suspended_node_compares_replicas_before_it_answers() {
     let asks_whether_it_is_first = |test: &mut TestNode| {
         test.questions.retain(|(to, ..)| *to == peer(24));
         let notify = test.questions.iter().position(|(.., it)| *it == Question::Notify);
-        let (_, ticket, _) = test.questions.remove(notify.expect("its successor is asked"));
-        test.receive(24, Body::Answer { ticket, answer: described(Some(16)) });
+        let (_, request_id, _) = test.questions.remove(notify.expect("its successor is asked"));
+        test.receive(24, Body::Answer { request_id, answer: described(Some(16)) });
     };
     let finds = |test: &mut TestNode| {
         test.perform(8, test.now.as_millis() as u64, Action::Find);
@@ -429,14 +437,15 @@ fn comparison_of_changing_stores_ends() {
     let mut test = TestNode::member(16, 8, 24);
     test.stabilise_at(seconds(1));
     let mut rounds = 0;
-    let compare = |(.., it): &(Peer, Ticket, Question)| matches!(it, Question::Compare { .. });
+    let compare = |(.., it): &(Peer, RequestId, Question)| matches!(it, Question::Compare { .. });
     while test.questions.iter().any(compare) {
         rounds += 1;
         assert!(rounds < 100, "it goes on and on");
         test.questions.retain(compare);
         let fingerprint = Fingerprint { count: 1, hash: rounds };
         test.answer(24, Answer::Compared(Some(vec![(0, fingerprint)])));
-        let reconcile = |(.., it): &(Peer, Ticket, Question)| matches!(it, Question::Reconcile(_));
+        let reconcile =
+            |(.., it): &(Peer, RequestId, Question)| matches!(it, Question::Reconcile(_));
         if test.questions.iter().any(reconcile) {
             test.answer(
                 24,
@@ -458,11 +467,13 @@ fn departed_node_does_not_return_as_a_finger() {
     let mend = |test: &mut TestNode| {
         for _ in 0..40 {
             test.stabilise_at(test.now + ms(100));
-            let steps = |(.., it): &(Peer, Ticket, Question)| matches!(it, Question::Step { .. });
-            for (to, ticket, _) in test.questions.extract_if(.., |it| steps(it)).collect::<Vec<_>>()
+            let steps =
+                |(.., it): &(Peer, RequestId, Question)| matches!(it, Question::Step { .. });
+            for (to, request_id, _) in
+                test.questions.extract_if(.., |it| steps(it)).collect::<Vec<_>>()
             {
                 let named = Answer::Stepped(Some((peer(100), Reason::Responsible)));
-                test.receive(to.id.0, Body::Answer { ticket, answer: named });
+                test.receive(to.id.0, Body::Answer { request_id, answer: named });
             }
             test.questions.clear();
         }
@@ -481,7 +492,7 @@ fn departed_node_does_not_return_as_a_finger() {
 fn with_request(id: u64, action: Action, mode: Mode) -> TestNode {
     let mut test = TestNode::member(16, 8, 24);
     let operation = operation(Id(id), Key::default(), action);
-    test.handle(Input::Request(Request::Perform(Ticket(9), operation, mode, seconds(10))));
+    test.handle(Input::Request(Request::Perform(RequestId(9), operation, mode, seconds(10))));
     test
 }
 
@@ -490,9 +501,9 @@ fn with_distant_lookup() -> TestNode {
 }
 
 fn error_at_timeout(mut test: TestNode) -> Refusal {
-    test.handle(Input::Timeout(Timer::Budget(Ticket(9))));
-    match test.notices.pop() {
-        Some(Notice::Performed(Ticket(9), Err(refusal))) => refusal,
+    test.handle(Input::Timeout(Timer::Budget(RequestId(9))));
+    match test.notifications.pop() {
+        Some(Notification::Performed(RequestId(9), Err(refusal))) => refusal,
         told => panic!("unexpected: {told:?}"),
     }
 }
@@ -534,20 +545,25 @@ fn lost_recursive_lookup_is_retried_iteratively() {
     let patience = test.timers.iter().rfind(|timer| matches!(timer, Timer::Patience(_)));
     let patience = *patience.expect("it does not wait for ever");
     test.handle(Input::Timeout(patience));
-    let step = |(.., it): &(Peer, Ticket, Question)| matches!(it, Question::Step { id: Id(0), .. });
+    let step =
+        |(.., it): &(Peer, RequestId, Question)| matches!(it, Question::Step { id: Id(0), .. });
     assert!(test.questions.iter().any(step), "{:?}", test.questions);
     // A late rejection is ignored, because the retry is in progress. A late success counts.
     for (outcome, told) in [(Outcome::Declined(Decline::Full), 0), (Outcome::Saved, 1)] {
-        let performed = |notice: &&Notice| matches!(notice, Notice::Performed(..));
-        test.receive(24, Body::Routed { ticket: route.ticket, outcome, path: route.path.clone() });
-        assert_eq!(test.notices.iter().filter(performed).count(), told);
+        let performed =
+            |notification: &&Notification| matches!(notification, Notification::Performed(..));
+        test.receive(
+            24,
+            Body::Routed { request_id: route.request_id, outcome, path: route.path.clone() },
+        );
+        assert_eq!(test.notifications.iter().filter(performed).count(), told);
     }
 }
 
 #[test]
 fn answers_from_other_nodes_or_of_other_types_are_ignored() {
     let mut test = with_request(20, Action::Find, Mode::Iterative);
-    let (_, ticket, _) = test.questions.pop().expect("24 is asked");
+    let (_, request_id, _) = test.questions.pop().expect("24 is asked");
     let found = Answer::Performed(Outcome::Found(b"value".as_slice().into()));
     let wrong = [
         (8, found.clone()),
@@ -556,16 +572,16 @@ fn answers_from_other_nodes_or_of_other_types_are_ignored() {
         (24, Answer::Compared(None)),
         (24, Answer::Reconciled { wants: Vec::new(), news: Vec::new(), more: false }),
     ];
-    test.notices.clear();
+    test.notifications.clear();
     for (from, answer) in wrong {
-        test.receive(from, Body::Answer { ticket, answer });
-        assert!(test.notices.is_empty(), "by {from}: {:?}", test.notices);
+        test.receive(from, Body::Answer { request_id, answer });
+        assert!(test.notifications.is_empty(), "by {from}: {:?}", test.notifications);
     }
-    test.receive(24, Body::Answer { ticket, answer: found });
+    test.receive(24, Body::Answer { request_id, answer: found });
     assert!(
-        matches!(test.notices[..], [Notice::Performed(Ticket(9), Ok(_))]),
+        matches!(test.notifications[..], [Notification::Performed(RequestId(9), Ok(_))]),
         "{:?}",
-        test.notices
+        test.notifications
     );
 }
 
@@ -574,7 +590,7 @@ fn messages_for_other_nodes_or_after_leaving_are_ignored() {
     let mut test = TestNode::member(16, 8, 24);
     let elsewhere = Peer { address: "elsewhere:1".into(), ..peer(16) };
     for to in [peer(17), elsewhere] {
-        let body = Body::Question { ticket: Ticket(5), question: Question::Describe };
+        let body = Body::Question { request_id: RequestId(5), question: Question::Describe };
         test.handle(Input::Message(peer(8).node(), Message { from: peer(8), to, body }));
         assert_eq!(test.answers, []);
     }
@@ -583,7 +599,11 @@ fn messages_for_other_nodes_or_after_leaving_are_ignored() {
     test.answer(24, Answer::Compared(None));
     test.answer(8, described(None));
     test.answer(24, described(None));
-    assert!(matches!(test.notices.last(), Some(Notice::Left)), "{:?}", test.notices);
+    assert!(
+        matches!(test.notifications.last(), Some(Notification::Left)),
+        "{:?}",
+        test.notifications
+    );
     test.answers.clear();
     test.ask(8, 5, Question::Describe);
     assert_eq!(test.answers, []);
@@ -636,8 +656,8 @@ fn recursive_lookup_ends_at_the_hop_limit() {
         };
         let operation = operation(Id(0), Key::default(), Action::Locate);
         let path = (100..100 + hops).map(hop).collect();
-        let (origin, ticket) = (peer(100), Ticket(4));
-        test.receive(8, Body::Route(Route { origin, ticket, operation, last: false, path }));
+        let (origin, request_id) = (peer(100), RequestId(4));
+        test.receive(8, Body::Route(Route { origin, request_id, operation, last: false, path }));
         assert_eq!(test.routes.len(), usize::from(passed_on), "after {hops}");
     }
 }
@@ -646,7 +666,7 @@ fn recursive_lookup_ends_at_the_hop_limit() {
 fn items_outside_the_circle_are_rejected() {
     let mut test = TestNode::member(16, 8, 24);
     for (place, kept) in [(u64::from(u16::MAX), true), (1 << BITS, false)] {
-        let write = WriteId { origin: Id(24), ticket: Ticket(3) };
+        let write = WriteId { origin: Id(24), request_id: RequestId(3) };
         let (id, key) = (Id(place), Key::from(b"key".as_slice()));
         let content = Content::Value(b"value".as_slice().into());
         let item = Item { id, key, stamp: Stamp { version: 1, write }, content };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chord_protocol::{Action, Circle, Id, Key, Operation, Outcome, Refusal, Value};
-use protocol::{NodeId, Ticket};
+use protocol::{NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -43,7 +43,7 @@ pub(crate) struct Clients {
     guarantee: Guarantee,
     padding: usize,
     keys: BTreeMap<Key, History>,
-    pub(crate) pending: BTreeMap<Ticket, Pending>,
+    pub(crate) pending: BTreeMap<RequestId, Pending>,
     next: u64,
 }
 
@@ -86,8 +86,13 @@ impl Clients {
         (name.into_bytes().into(), action)
     }
 
-    pub(crate) fn begin(&mut self, node: NodeId, key: Key, action: Action) -> (Ticket, Operation) {
-        let ticket = Ticket(self.next);
+    pub(crate) fn begin(
+        &mut self,
+        node: NodeId,
+        key: Key,
+        action: Action,
+    ) -> (RequestId, Operation) {
+        let request_id = RequestId(self.next);
         self.next += 1;
         let history = self.keys.entry(key.clone()).or_default();
         let settled = !history.unsure && history.changing == 0;
@@ -102,8 +107,8 @@ impl Clients {
         }
         let (key_, action_, changes) = (key.clone(), action.clone(), history.changes);
         let pending = Pending { key: key_, action: action_, expected, changes, node };
-        self.pending.insert(ticket, pending);
-        (ticket, operation(place(&key, self.circle), key, action))
+        self.pending.insert(request_id, pending);
+        (request_id, operation(place(&key, self.circle), key, action))
     }
 
     pub(crate) fn expected_value(&self, key: &Key) -> Option<Option<Value>> {

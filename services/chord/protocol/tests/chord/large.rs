@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Chord, Circle, Config, Id, Mode, Notice, Outcome, Performed, Refusal, Request,
+    Action, Chord, Circle, Config, Id, Mode, Notification, Outcome, Performed, Refusal, Request,
 };
-use protocol::{NodeId, Ticket};
+use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
@@ -86,19 +86,19 @@ impl Cluster {
         let first = self.next;
         for (node, key, action, mode) in asked {
             let operation = operation(place(key, self.circle), key.to_vec(), action);
-            let request = Request::Perform(Ticket(self.next), operation, mode, TIMEOUT);
+            let request = Request::Perform(RequestId(self.next), operation, mode, TIMEOUT);
             self.simulator.request(node, request);
             self.next += 1;
         }
         self.simulator.run_until(self.simulator.now() + TIMEOUT, |_, step| {
-            for notice in step.notices {
-                if let Notice::Performed(ticket, answer) = notice {
-                    assert!(answers.insert(ticket, answer).is_none(), "one answer to each");
+            for notification in step.notifications {
+                if let Notification::Performed(request_id, answer) = notification {
+                    assert!(answers.insert(request_id, answer).is_none(), "one answer to each");
                 }
             }
         });
         (first..self.next)
-            .map(|ticket| answers.remove(&Ticket(ticket)).expect("an answer"))
+            .map(|request_id| answers.remove(&RequestId(request_id)).expect("an answer"))
             .collect()
     }
 
@@ -166,7 +166,11 @@ impl Cluster {
         }
         let mut last = began;
         self.simulator.run_until(began + ms(20_000), |simulator, step| {
-            if step.notices.iter().any(|notice| matches!(notice, Notice::Left)) {
+            if step
+                .notifications
+                .iter()
+                .any(|notification| matches!(notification, Notification::Left))
+            {
                 simulator.crash(step.node);
                 last = simulator.now();
             }

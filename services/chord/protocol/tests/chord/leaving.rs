@@ -1,7 +1,7 @@
 //! All nodes of a ring leave, one after another.
 
-use chord_protocol::{Action, Chord, Config, Id, Mode, Notice, Request};
-use protocol::{NodeId, Ticket};
+use chord_protocol::{Action, Chord, Config, Id, Mode, Notification, Request};
+use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -26,7 +26,7 @@ fn last_node_does_not_wait_for_nodes_that_left() {
         simulator.set_fault_profile(profile);
         let save = Action::Save(b"value".as_slice().into());
         let save = operation(Id(3), b"key".as_slice(), save);
-        let save = Request::Perform(Ticket(1), save, Mode::Iterative, ms(5_000));
+        let save = Request::Perform(RequestId(1), save, Mode::Iterative, ms(5_000));
         simulator.request(nodes[0], save);
         simulator.run_until(ms(5_000), |_, _| ());
         nodes.shuffle(simulator.random());
@@ -38,7 +38,11 @@ fn last_node_does_not_wait_for_nodes_that_left() {
             while simulator.is_up(node) {
                 let step = simulator.step_until(at + ms(3_000));
                 let step = step.unwrap_or_else(|| panic!("seed {seed}: {node:?} does not leave"));
-                if step.notices.iter().any(|notice| matches!(notice, Notice::Left)) {
+                if step
+                    .notifications
+                    .iter()
+                    .any(|notification| matches!(notification, Notification::Left))
+                {
                     simulator.crash(step.node);
                 }
             }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use chord_protocol::{
     Action, Answer, Body, Chord, Circle, Config, Content, Decline, Description, Fingerprint, Hop,
-    Id, Interval, Item, Key, MemberCount, Message, Mode, Notice, Operation, Outcome, Page, Peer,
-    Question, Reason, Record, Request, Route, Stamp, Timer, View, WriteId,
+    Id, Interval, Item, Key, MemberCount, Message, Mode, Notification, Operation, Outcome, Page,
+    Peer, Question, Reason, Record, Request, Route, Stamp, Timer, View, WriteId,
 };
-use protocol::{Effect, Input, NodeId, Outbox, Protocol, Ticket, Trace};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId, Trace};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -36,7 +36,7 @@ struct MaliciousNode {
     circle: Circle,
     others: Vec<Peer>,
     random: StdRng,
-    asked: Vec<Ticket>,
+    asked: Vec<RequestId>,
     view: View,
 }
 
@@ -44,7 +44,7 @@ impl Protocol for Actor {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Notice;
+    type Notification = Notification;
     type Record = Record;
     type View = View;
 
@@ -64,7 +64,7 @@ impl Protocol for Actor {
                     match effect {
                         Effect::Arm(timer, after) => out.arm(timer, after),
                         Effect::Disarm(timer) => out.disarm(timer),
-                        Effect::Notify(notice) => out.notify(notice),
+                        Effect::Notify(notification) => out.notify(notification),
                         Effect::Persist(record) => match record {},
                         Effect::Send(to, message) => out.send(to, message),
                     }
@@ -86,18 +86,22 @@ impl MaliciousNode {
     fn lie(&mut self, input: Input<Actor>, out: &mut Outbox<Actor>) {
         match input {
             Input::Message(_, Message { from, body, .. }) => match body {
-                Body::Question { ticket, question } => {
-                    self.asked.push(ticket);
+                Body::Question { request_id, question } => {
+                    self.asked.push(request_id);
                     // Some answers have the wrong type.
                     let is_fitting = self.random.random_bool(0.9);
                     let question = if is_fitting { question } else { self.question() };
                     let answer = self.answer(&question);
-                    self.send(from, Body::Answer { ticket, answer }, out);
+                    self.send(from, Body::Answer { request_id, answer }, out);
                 }
                 Body::Route(route) if self.random.random() => {
                     let (outcome, path) = (self.outcome(), self.path());
                     let to = route.origin;
-                    self.send(to, Body::Routed { ticket: route.ticket, outcome, path }, out);
+                    self.send(
+                        to,
+                        Body::Routed { request_id: route.request_id, outcome, path },
+                        out,
+                    );
                 }
                 Body::Count(count) => {
                     let count = MemberCount { walked: self.random.random(), ..count };
@@ -149,7 +153,7 @@ impl MaliciousNode {
 
     fn stamp(&mut self) -> Stamp {
         let version = if self.random.random() { u64::MAX } else { self.random.random_range(0..5) };
-        let write = WriteId { origin: self.id(), ticket: Ticket(self.random.random()) };
+        let write = WriteId { origin: self.id(), request_id: RequestId(self.random.random()) };
         Stamp { version, write }
     }
 
@@ -222,7 +226,7 @@ impl MaliciousNode {
     }
 
     fn question(&mut self) -> Question {
-        let write = WriteId { origin: self.id(), ticket: Ticket(self.random.random()) };
+        let write = WriteId { origin: self.id(), request_id: RequestId(self.random.random()) };
         match self.random.random_range(0..9) {
             0 => Question::Describe,
             7 => Question::TakeOver(self.some(20, Self::peer)),
@@ -278,22 +282,22 @@ impl MaliciousNode {
 
     fn body(&mut self) -> Body {
         let known = self.asked.choose(&mut self.random).copied();
-        let ticket = known.unwrap_or(Ticket(self.random.random()));
+        let request_id = known.unwrap_or(RequestId(self.random.random()));
         let question = self.question();
         match self.random.random_range(0..8) {
-            0..4 => Body::Question { ticket, question },
-            4 => Body::Answer { ticket, answer: self.answer(&question) },
-            5 => Body::Routed { ticket, outcome: self.outcome(), path: self.path() },
+            0..4 => Body::Question { request_id, question },
+            4 => Body::Answer { request_id, answer: self.answer(&question) },
+            5 => Body::Routed { request_id, outcome: self.outcome(), path: self.path() },
             6 => Body::Count(MemberCount {
                 origin: self.peer(),
-                ticket,
+                request_id,
                 nodes: self.random.random_range(0..9),
                 walked: self.random.random(),
                 total: self.random.random::<bool>().then(|| self.random.random()),
             }),
             _ => Body::Route(Route {
                 origin: self.peer(),
-                ticket,
+                request_id,
                 operation: self.operation(),
                 last: self.random.random(),
                 path: self.path(),
@@ -309,7 +313,7 @@ struct MixedRing {
     honest: Vec<NodeId>,
     liars: Vec<NodeId>,
     random: StdRng,
-    waiting: BTreeMap<Ticket, Duration>,
+    waiting: BTreeMap<RequestId, Duration>,
     steps: u64,
 }
 
@@ -353,11 +357,14 @@ impl MixedRing {
 
     fn run(&mut self, lasting: Duration) {
         let until = self.simulator.now() + lasting;
-        while let Some(Step { notices, .. }) = self.simulator.step_until(until) {
+        while let Some(Step { notifications, .. }) = self.simulator.step_until(until) {
             self.steps += 1;
-            for notice in notices {
-                if let Notice::Performed(ticket, _) = notice {
-                    assert!(self.waiting.remove(&ticket).is_some(), "{ticket:?} is answered once");
+            for notification in notifications {
+                if let Notification::Performed(request_id, _) = notification {
+                    assert!(
+                        self.waiting.remove(&request_id).is_some(),
+                        "{request_id:?} is answered once"
+                    );
                 }
             }
         }
@@ -365,7 +372,7 @@ impl MixedRing {
         assert!(self.waiting.values().all(|until| now <= *until), "callers wait for ever");
     }
 
-    fn ask(&mut self, ticket: u64) {
+    fn ask(&mut self, request_id: u64) {
         let node = *self.honest.choose(&mut self.random).expect("there are some");
         let key = format!("key {}", self.random.random_range(0..30)).into_bytes();
         let action = match self.random.random_range(0..3) {
@@ -376,8 +383,9 @@ impl MixedRing {
         let mode = if self.random.random() { Mode::Recursive } else { Mode::Iterative };
         let operation = operation(place(&key, self.circle), key, action);
         let until = self.simulator.now() + TIMEOUT;
-        self.waiting.insert(Ticket(ticket), until);
-        self.simulator.request(node, Request::Perform(Ticket(ticket), operation, mode, TIMEOUT));
+        self.waiting.insert(RequestId(request_id), until);
+        self.simulator
+            .request(node, Request::Perform(RequestId(request_id), operation, mode, TIMEOUT));
     }
 
     fn is_correct(&self) -> Result<(), String> {
@@ -402,8 +410,8 @@ fn malicious_nodes_do_not_block_honest_ones() {
         for liar in mixed.liars.clone() {
             mixed.simulator.start(liar);
         }
-        for ticket in 1..100 {
-            mixed.ask(ticket);
+        for request_id in 1..100 {
+            mixed.ask(request_id);
             mixed.run(ms(30));
         }
         mixed.run(TIMEOUT + ms(1));

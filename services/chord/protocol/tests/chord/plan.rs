@@ -77,8 +77,8 @@ fn sleepy() -> FaultProfile {
 }
 
 /// All faults at once, including crashes in the middle of a step.
-fn stormy() -> FaultProfile {
-    FaultProfile { sync: ms(0)..=ms(0), stalling: 0.0, ..FaultProfile::stormy() }
+fn harsh() -> FaultProfile {
+    FaultProfile { sync: ms(0)..=ms(0), stalling: 0.0, ..FaultProfile::harsh() }
 }
 
 /// The fault profiles, and the number of seeds for each.
@@ -124,7 +124,7 @@ impl Plan {
             "parted" => Self { parts: true, nodes: plan.nodes + 2, ..kept },
             "sleepy" => Self { profile: sleepy(), ..kept },
             "stormy" => Self {
-                profile: stormy(),
+                profile: harsh(),
                 guarantee: Guarantee::Agreement,
                 parts: random.random_bool(0.3),
                 ..plan

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use chord_protocol::{Action, Chord, Config, Id, Key, Mode, Request};
 use goldenscript::ArgumentConsumer;
-use protocol::{NodeId, Protocol as _, Ticket};
+use protocol::{NodeId, Protocol as _, RequestId};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use simulator::Simulator;
@@ -48,7 +48,7 @@ pub(crate) struct ChordScript {
     only: Option<String>,
     output: String,
     /// Long tickets, in the order in which they appeared.
-    tickets: Vec<String>,
+    request_ids: Vec<String>,
 }
 
 impl Scenario for ChordScript {
@@ -68,7 +68,7 @@ impl Scenario for ChordScript {
         if verb == "leave" {
             return Ok(Request::Leave);
         }
-        let ticket = Ticket(words.next_pos().ok_or("which ticket?")?.parse()?);
+        let request_id = RequestId(words.next_pos().ok_or("which ticket?")?.parse()?);
         let mode = match words.take_key("mode") {
             None | Some("iterative") => Mode::Iterative,
             Some("recursive") => Mode::Recursive,
@@ -91,7 +91,7 @@ impl Scenario for ChordScript {
             }
             verb => return Err(format!("no client can {verb}").into()),
         };
-        Ok(Request::Perform(ticket, operation(id, key, action), mode, TIMEOUT))
+        Ok(Request::Perform(request_id, operation(id, key, action), mode, TIMEOUT))
     }
 
     fn command(
@@ -137,7 +137,7 @@ impl Scenario for ChordScript {
         let mut text = std::mem::take(&mut self.output);
         for line in trace.lines() {
             if self.is_shown(line) {
-                text += &shorten_tickets(line, &mut self.tickets);
+                text += &shorten_tickets(line, &mut self.request_ids);
                 text.push('\n');
             }
         }
@@ -149,7 +149,7 @@ impl ChordScript {
     fn is_shown(&self, line: &str) -> bool {
         let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
         let node = |node: &String| has(&[&format!(" {node} "), &format!("start {node}")]);
-        let is_noise = has(&["in vain", "stopped", " link to ", " says "]);
+        let is_noise = has(&["in vain", "stopped", " link to ", "< from "]);
         if is_noise || !self.only.as_ref().is_none_or(node) {
             return false;
         }
@@ -170,19 +170,19 @@ fn read_key(word: &str) -> Outcome<(Id, Key)> {
     Ok((Id(id.parse()?), key.to_owned().into()))
 }
 
-fn shorten_tickets(line: &str, tickets: &mut Vec<String>) -> String {
+fn shorten_tickets(line: &str, request_ids: &mut Vec<String>) -> String {
     let mut parts = line.split('#');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let end = part.find(|after: char| !after.is_ascii_digit()).unwrap_or(part.len());
-        let (ticket, rest) = part.split_at(end);
-        if ticket.len() <= 6 {
-            write!(text, "#{ticket}{rest}").expect("a string takes every word");
+        let (request_id, rest) = part.split_at(end);
+        if request_id.len() <= 6 {
+            write!(text, "#{request_id}{rest}").expect("a string takes every word");
             continue;
         }
-        let index = tickets.iter().position(|known| known == ticket).unwrap_or_else(|| {
-            tickets.push(ticket.to_owned());
-            tickets.len() - 1
+        let index = request_ids.iter().position(|known| known == request_id).unwrap_or_else(|| {
+            request_ids.push(request_id.to_owned());
+            request_ids.len() - 1
         });
         write!(text, "#p{}{rest}", index + 1).expect("a string takes every word");
     }

@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Chord, Circle, Event, Id, Key, Mode, Notice, Operation, Outcome, Peer, Request,
+    Action, Chord, Circle, Event, Id, Key, Mode, Notification, Operation, Outcome, Peer, Request,
 };
 use protocol::{NodeId, Trace};
 use rand::rngs::StdRng;
@@ -283,7 +283,7 @@ impl Simulation {
             self.simulator.partition(group.collect::<Vec<_>>());
             self.tally.count("parted");
         } else {
-            self.simulator.mend_every_cut();
+            self.simulator.heal_all_links();
         }
     }
 
@@ -304,16 +304,16 @@ impl Simulation {
         let (key, action) = self.clients.random_operation(&mut self.random);
         let at = self.simulator.now() + self.random.random_range(ms(0)..=self.plan.thinking);
         let mode = if self.random.random() { Mode::Recursive } else { Mode::Iterative };
-        let (ticket, operation) = self.clients.begin(node, key, action);
-        self.simulator.request_at(at, node, Request::Perform(ticket, operation, mode, TIMEOUT));
+        let (request_id, operation) = self.clients.begin(node, key, action);
+        self.simulator.request_at(at, node, Request::Perform(request_id, operation, mode, TIMEOUT));
     }
 
     fn handle(&mut self, step: Step<Chord>, with_faults: bool) {
         let node = step.node;
-        for notice in step.notices {
-            match notice {
-                Notice::Performed(ticket, outcome) => {
-                    let Some(pending) = self.clients.pending.remove(&ticket) else { continue };
+        for notification in step.notifications {
+            match notification {
+                Notification::Performed(request_id, outcome) => {
+                    let Some(pending) = self.clients.pending.remove(&request_id) else { continue };
                     let by = outcome.as_ref().ok().map(|performed| performed.by.node());
                     let outcome = outcome.map(|performed| performed.outcome);
                     self.clients.check_result(&pending, &outcome);
@@ -330,7 +330,7 @@ impl Simulation {
                         self.kill(by);
                     }
                 }
-                Notice::Left => {
+                Notification::Left => {
                     self.tally.count("left");
                     self.leaving.remove(&node);
                     self.up.remove(&node);
@@ -338,11 +338,11 @@ impl Simulation {
                     self.simulator.crash(node);
                     self.on_node_stopped(node);
                 }
-                Notice::Joined(_) => {
+                Notification::Joined(_) => {
                     self.tally.count("joined");
                     self.last_join = self.simulator.now();
                 }
-                Notice::Event(event) => self.count_event(&event),
+                Notification::Event(event) => self.count_event(&event),
             }
         }
         self.check_invariant(node);

@@ -136,7 +136,7 @@ impl Connector {
         let tls = self.tls.clone().filter(|_| by_tls);
         anyhow::ensure!(
             tls.is_some() || !by_tls,
-            "{url}: mutual TLS needs certificates; set CHASSIS_TLS_DIR, or use http://HOST:PORT"
+            "{url}: mutual TLS needs certificates; set ENSEMBLE_TLS_DIR, or use http://HOST:PORT"
         );
         let connect_timeout = deadline.min(LAZY_CONNECT_TIMEOUT);
         let endpoint = endpoint(address)?.connect_timeout(connect_timeout).timeout(deadline);

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A fault of a process, or the end of all its faults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "lowercase")]
-pub enum Fault {
+pub enum Injection {
     /// Stops the protocol for this time.
     Suspend {
         /// 1 to 600,000 milliseconds.
@@ -36,9 +36,9 @@ pub enum Fault {
     /// Delays messages to the process by a random time.
     Delay {
         /// The shortest delay in milliseconds.
-        least_ms: u32,
+        min_ms: u32,
         /// The longest delay in milliseconds, at most 60,000.
-        most_ms: u32,
+        max_ms: u32,
     },
     /// Drops messages to the process at random.
     Drop {
@@ -62,7 +62,7 @@ pub enum Direction {
     Out,
 }
 
-impl Fault {
+impl Injection {
     /// The name in lower case.
     pub fn name(&self) -> &'static str {
         match self {
@@ -75,7 +75,7 @@ impl Fault {
         }
     }
 
-    /// Injects the fault into the process at this address, which must run with `CHASSIS_FAULTS=on`.
+    /// Injects the fault into the process at this address, which must run with `ENSEMBLE_FAULTS=on`.
     pub async fn inject(&self, connector: &Connector, address: &str) -> Result<(), String> {
         let channel = connector.connect(address, CONNECT_TIMEOUT).await;
         let mut client = FaultServiceClient::new(channel.map_err(|error| format!("{error:#}"))?);
@@ -98,8 +98,8 @@ impl Fault {
                 let message = pb::CutRequest { peers: peers.clone(), direction: direction.into() };
                 client.cut(request(message, TIMEOUT)).await.map(drop)
             }
-            Self::Delay { least_ms, most_ms } => {
-                let message = pb::DelayRequest { least_ms: *least_ms, most_ms: *most_ms };
+            Self::Delay { min_ms, max_ms } => {
+                let message = pb::DelayRequest { min_ms: *min_ms, max_ms: *max_ms };
                 client.delay(request(message, TIMEOUT)).await.map(drop)
             }
             Self::Drop { probability } => {

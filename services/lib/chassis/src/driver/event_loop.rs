@@ -34,7 +34,7 @@ pub trait EffectHandler<P: Protocol> {
     }
 
     /// Delivers a notice to a local caller.
-    fn notify(&mut self, notice: P::Notice);
+    fn notify(&mut self, notification: P::Notification);
 
     /// Makes records durable before it returns.
     ///
@@ -235,7 +235,7 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
                     }
                     self.records.push(record);
                 }
-                Effect::Notify(notice) => self.pending.push(Pending::Notify(notice)),
+                Effect::Notify(notification) => self.pending.push(Pending::Notify(notification)),
                 Effect::Send(to, message) => self.pending.push(Pending::Send(to, message)),
             }
         }
@@ -257,7 +257,7 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
     fn perform_pending(&mut self, count: usize) {
         for pending in self.pending.drain(..count) {
             match pending {
-                Pending::Notify(notice) => self.world.notify(notice),
+                Pending::Notify(notification) => self.world.notify(notification),
                 Pending::Send(to, message) => {
                     if self.faults.allows_sending_to(to) {
                         self.world.send(to, message);
@@ -286,7 +286,7 @@ async fn receive_waiting<P: Protocol>(
 
 /// An effect that waits for the end of its batch and for the records before it.
 enum Pending<P: Protocol> {
-    Notify(P::Notice),
+    Notify(P::Notification),
     Send(NodeId, P::Message),
 }
 
@@ -372,7 +372,7 @@ mod tests {
         type Message = u32;
         type Timer = Timer;
         type Request = Request;
-        type Notice = u32;
+        type Notification = u32;
         type Record = u32;
         type View = ();
 
@@ -414,8 +414,8 @@ mod tests {
     }
 
     impl EffectHandler<Ledger> for Disk {
-        fn notify(&mut self, notice: u32) {
-            self.sender.try_send(Event::Notified(notice)).expect("room");
+        fn notify(&mut self, notification: u32) {
+            self.sender.try_send(Event::Notified(notification)).expect("room");
         }
 
         async fn persist(&mut self, records: Vec<u32>) -> anyhow::Result<()> {

@@ -161,13 +161,13 @@ impl FaultService for FaultInjector {
         &self,
         request: Request<DelayRequest>,
     ) -> Result<Response<DelayResponse>, Status> {
-        let DelayRequest { least_ms, most_ms } = *request.get_ref();
-        if least_ms > most_ms || most_ms > 60_000 {
-            return Err(invalid("most_ms", "from least_ms to 60,000"));
+        let DelayRequest { min_ms, max_ms } = *request.get_ref();
+        if min_ms > max_ms || max_ms > 60_000 {
+            return Err(invalid("max_ms", "from min_ms to 60,000"));
         }
-        warn!(least_ms, most_ms, "fault: delay");
+        warn!(min_ms, max_ms, "fault: delay");
         let time = |ms| Duration::from_millis(u64::from(ms));
-        self.state().delay = Some((time(least_ms), time(most_ms)));
+        self.state().delay = Some((time(min_ms), time(max_ms)));
         Ok(Response::new(DelayResponse {}))
     }
 

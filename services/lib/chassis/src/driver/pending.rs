@@ -5,77 +5,79 @@ use std::fmt::{self, Debug};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use protocol::{Input, Protocol, Ticket};
+use protocol::{Input, Protocol, RequestId};
 use tokio::sync::oneshot;
 
 use crate::Inbox;
 
-/// Callers of a protocol, by the tickets of their requests.
+/// PendingRequests of a protocol, by the tickets of their requests.
 ///
-/// A caller that has a deadline drops the future of [`Callers::ask`].
-pub struct Callers<P: Protocol, O> {
+/// A caller that has a deadline drops the future of [`PendingRequests::ask`].
+pub struct PendingRequests<P: Protocol, O> {
     inbox: Inbox<P>,
-    forget: fn(Ticket) -> P::Request,
+    forget: fn(RequestId) -> P::Request,
     next: AtomicU64,
-    waiting: Mutex<BTreeMap<Ticket, oneshot::Sender<O>>>,
+    waiting: Mutex<BTreeMap<RequestId, oneshot::Sender<O>>>,
 }
 
-impl<P: Protocol, O> Debug for Callers<P, O> {
+impl<P: Protocol, O> Debug for PendingRequests<P, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Callers").field("waiting", &self.waiting().len()).finish_non_exhaustive()
+        f.debug_struct("PendingRequests")
+            .field("waiting", &self.waiting().len())
+            .finish_non_exhaustive()
     }
 }
 
-impl<P: Protocol, O> Callers<P, O> {
+impl<P: Protocol, O> PendingRequests<P, O> {
     /// Creates an empty table. If a caller stops waiting before its outcome is known, the protocol
     /// receives a `forget` request with its ticket.
-    pub fn new(inbox: Inbox<P>, forget: fn(Ticket) -> P::Request) -> Self {
+    pub fn new(inbox: Inbox<P>, forget: fn(RequestId) -> P::Request) -> Self {
         Self { inbox, forget, next: AtomicU64::new(1), waiting: Mutex::default() }
     }
 
-    /// Returns a new ticket, for a request whose outcome does not arrive by [`Callers::settle`].
-    pub fn ticket(&self) -> Ticket {
-        Ticket(self.next.fetch_add(1, Ordering::Relaxed))
+    /// Returns a new ticket, for a request whose outcome does not arrive by [`PendingRequests::settle`].
+    pub fn request_id(&self) -> RequestId {
+        RequestId(self.next.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Sends a request to the protocol and waits for its outcome. Returns `None` if the protocol
     /// ended before it received the request.
-    pub async fn ask(&self, request: impl FnOnce(Ticket) -> P::Request) -> Option<O> {
-        let ticket = self.ticket();
+    pub async fn ask(&self, request: impl FnOnce(RequestId) -> P::Request) -> Option<O> {
+        let request_id = self.request_id();
         let (answer, outcome) = oneshot::channel();
-        self.waiting().insert(ticket, answer);
-        let _caller = Caller { callers: self, ticket };
-        if !self.inbox.put(Input::Request(request(ticket))).await {
+        self.waiting().insert(request_id, answer);
+        let _caller = Caller { callers: self, request_id };
+        if !self.inbox.put(Input::Request(request(request_id))).await {
             return None;
         }
         Some(outcome.await.expect("a removed caller receives its outcome"))
     }
 
     /// Delivers the outcome of a request to its caller, if the caller still waits.
-    pub fn settle(&self, ticket: Ticket, outcome: O) {
-        let caller = self.waiting().remove(&ticket);
+    pub fn settle(&self, request_id: RequestId, outcome: O) {
+        let caller = self.waiting().remove(&request_id);
         if let Some(caller) = caller {
             // The caller may have stopped waiting.
             let _ = caller.send(outcome);
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<Ticket, oneshot::Sender<O>>> {
+    fn waiting(&self) -> MutexGuard<'_, BTreeMap<RequestId, oneshot::Sender<O>>> {
         self.waiting.lock().expect("no holder panics")
     }
 }
 
 /// Sends a `forget` request if it is dropped before the outcome is known.
 struct Caller<'a, P: Protocol, O> {
-    callers: &'a Callers<P, O>,
-    ticket: Ticket,
+    callers: &'a PendingRequests<P, O>,
+    request_id: RequestId,
 }
 
 impl<P: Protocol, O> Drop for Caller<'_, P, O> {
     fn drop(&mut self) {
-        if self.callers.waiting().remove(&self.ticket).is_some() {
+        if self.callers.waiting().remove(&self.request_id).is_some() {
             let inbox = self.callers.inbox.clone();
-            let forget = Input::Request((self.callers.forget)(self.ticket));
+            let forget = Input::Request((self.callers.forget)(self.request_id));
             tokio::spawn(async move { inbox.put(forget).await });
         }
     }
@@ -99,15 +101,15 @@ mod tests {
 
     #[derive(Debug, PartialEq, Eq)]
     enum Request {
-        Question(Ticket),
-        Forget(Ticket),
+        Question(RequestId),
+        Forget(RequestId),
     }
 
     impl Protocol for Puppet {
         type Message = ();
         type Timer = ();
         type Request = Request;
-        type Notice = ();
+        type Notification = ();
         type Record = ();
         type View = ();
 
@@ -116,9 +118,9 @@ mod tests {
         fn view(&self) {}
     }
 
-    fn set_up() -> (Arc<Callers<Puppet, Ticket>>, InboxReceiver<Puppet>) {
+    fn set_up() -> (Arc<PendingRequests<Puppet, RequestId>>, InboxReceiver<Puppet>) {
         let (inbox, receiver) = Inbox::new();
-        (Arc::new(Callers::new(inbox, Request::Forget)), receiver)
+        (Arc::new(PendingRequests::new(inbox, Request::Forget)), receiver)
     }
 
     async fn soon<T>(future: impl Future<Output = T>) -> T {
@@ -132,11 +134,11 @@ mod tests {
     }
 
     /// Sends a request and expects its own ticket as the outcome.
-    fn ask(callers: &Arc<Callers<Puppet, Ticket>>) -> JoinHandle<()> {
+    fn ask(callers: &Arc<PendingRequests<Puppet, RequestId>>) -> JoinHandle<()> {
         let callers = callers.clone();
         tokio::spawn(async move {
             let mut own = None;
-            let outcome = callers.ask(|ticket| Request::Question(*own.insert(ticket)));
+            let outcome = callers.ask(|request_id| Request::Question(*own.insert(request_id)));
             assert_eq!(soon(outcome).await, own);
         })
     }
@@ -145,10 +147,10 @@ mod tests {
     async fn outcomes_reach_the_callers_that_sent_the_requests() {
         let (callers, mut receiver) = set_up();
         let asking = [ask(&callers), ask(&callers)];
-        assert_eq!(next(&mut receiver).await, Some(Request::Question(Ticket(1))));
-        assert_eq!(next(&mut receiver).await, Some(Request::Question(Ticket(2))));
-        for ticket in [2, 1].map(Ticket) {
-            callers.settle(ticket, ticket);
+        assert_eq!(next(&mut receiver).await, Some(Request::Question(RequestId(1))));
+        assert_eq!(next(&mut receiver).await, Some(Request::Question(RequestId(2))));
+        for request_id in [2, 1].map(RequestId) {
+            callers.settle(request_id, request_id);
         }
         for asking in asking {
             asking.await.unwrap();
@@ -161,12 +163,12 @@ mod tests {
     async fn dropped_caller_sends_forget_request() {
         let (callers, mut receiver) = set_up();
         let asking = ask(&callers);
-        assert_eq!(next(&mut receiver).await, Some(Request::Question(Ticket(1))));
+        assert_eq!(next(&mut receiver).await, Some(Request::Question(RequestId(1))));
         asking.abort();
-        assert_eq!(next(&mut receiver).await, Some(Request::Forget(Ticket(1))));
+        assert_eq!(next(&mut receiver).await, Some(Request::Forget(RequestId(1))));
         assert!(callers.waiting().is_empty());
         // A late outcome is ignored.
-        callers.settle(Ticket(1), Ticket(1));
+        callers.settle(RequestId(1), RequestId(1));
     }
 
     #[tokio::test]

@@ -18,12 +18,12 @@ use crate::telemetry::traffic::Counter;
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
 
 /// A link to one peer.
-pub struct Link<M> {
+pub struct OneWayLink<M> {
     queue: Arc<Mutex<Queue<M>>>,
     nudge: Arc<Notify>,
 }
 
-impl<M: Message + 'static> Link<M> {
+impl<M: Message + 'static> OneWayLink<M> {
     /// Starts a link to the peer at `address`. `sent` counts the messages, `open` runs the stream
     /// on a channel until it ends, and `tell_broken` is called when the link broke or could not
     /// connect, so that earlier messages may be lost.

@@ -28,7 +28,7 @@ impl<M: Clone + Debug + Send + 'static> Protocol for Puppet<M> {
     type Message = M;
     type Timer = ();
     type Request = u64;
-    type Notice = ();
+    type Notification = ();
     type Record = ();
     type View = ();
 

@@ -140,7 +140,7 @@ pub fn make_private(folder: &Path) -> io::Result<()> {
 }
 
 /// Opens a folder. Syncing it makes the names of its files durable.
-pub fn open_folder(path: &Path) -> io::Result<File> {
+pub fn open_directory(path: &Path) -> io::Result<File> {
     File::open(path)
 }
 

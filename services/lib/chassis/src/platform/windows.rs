@@ -154,7 +154,7 @@ pub fn make_private(_: &Path) -> io::Result<()> {
 }
 
 /// Opens a folder. Syncing it makes the names of its files durable.
-pub fn open_folder(path: &Path) -> io::Result<File> {
+pub fn open_directory(path: &Path) -> io::Result<File> {
     // Only a folder that is open for writing can be synced.
     let mut options = OpenOptions::new();
     options.read(true).write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path)

@@ -88,7 +88,7 @@ pub struct Prompt {
 impl Prompt {
     /// Starts to read. Returns `None` if standard input belongs to a supervisor.
     pub fn open(chassis: &Chassis) -> Option<Self> {
-        if chassis.common.tied == Switch::On {
+        if chassis.common.exit_with_parent == Switch::On {
             return None;
         }
         let (sender, lines) = mpsc::channel(1);

@@ -16,7 +16,7 @@ use tracing::{error, info};
 use crate::client::channel::Connector;
 use crate::client::health;
 use crate::platform::shim;
-use crate::process::settings::{self, Common, Environment, Settings, Variable};
+use crate::process::settings::{self, CommonSettings, Environment, Settings, Variable};
 use crate::telemetry::Telemetry;
 use crate::telemetry::logs::Logs;
 use crate::{Events, Faults, Shutdown, Tls, Traffic, platform, telemetry};
@@ -48,20 +48,20 @@ pub struct Role {
 impl Role {
     /// Reads all settings as the process would, and returns the address to listen on.
     pub fn check(&self, environment: &Environment) -> anyhow::Result<SocketAddr> {
-        let common: Common = environment.read()?;
+        let common: CommonSettings = environment.read()?;
         telemetry::check(&common, environment)?;
-        ensure!(common.threads > 0, "CHASSIS_THREADS=0: use at least 1");
+        ensure!(common.threads > 0, "ENSEMBLE_THREADS=0: use at least 1");
         let connections = common.connections;
         ensure!(
             (1..=CONNECTION_LIMIT).contains(&connections),
-            "CHASSIS_CONNECTIONS={connections}: use 1 to {CONNECTION_LIMIT}"
+            "ENSEMBLE_CONNECTIONS={connections}: use 1 to {CONNECTION_LIMIT}"
         );
         let address = listen_address(self, &common, environment)?;
         // Roles trust the clients of a loopback address.
         ensure!(
             common.all_interfaces == settings::Switch::Off || !address.ip().is_loopback(),
-            "CHASSIS_ALL_INTERFACES=on does not fit the loopback address {address}: unset it, or \
-             use CHASSIS_LISTEN"
+            "ENSEMBLE_ALL_INTERFACES=on does not fit the loopback address {address}: unset it, or \
+             use ENSEMBLE_LISTEN"
         );
         Ok(address)
     }
@@ -77,7 +77,7 @@ pub struct Chassis {
     /// The port of `address`, if it is open already.
     pub(crate) listener: Option<tokio::net::TcpListener>,
     /// The settings that all roles share.
-    pub common: Common,
+    pub common: CommonSettings,
     /// The variables with the role's own settings.
     pub environment: Environment,
     /// Signals that the process must stop.
@@ -159,7 +159,7 @@ fn exit_code(role: &Role, result: anyhow::Result<()>) -> ExitCode {
 
 /// Implements `ROLE health`.
 fn probe(role: &Role, environment: &Environment, service: &str) -> anyhow::Result<()> {
-    let common: Common = environment.read()?;
+    let common: CommonSettings = environment.read()?;
     let address = listen_address(role, &common, environment)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let tls_dir = common.tls_dir.as_deref().map(Path::new);
@@ -172,11 +172,11 @@ fn probe(role: &Role, environment: &Environment, service: &str) -> anyhow::Resul
 
 fn listen_address(
     role: &Role,
-    common: &Common,
+    common: &CommonSettings,
     environment: &Environment,
 ) -> anyhow::Result<SocketAddr> {
     match &common.listen {
-        Some(listen) => settings::resolve(listen, "this process").context("CHASSIS_LISTEN"),
+        Some(listen) => settings::resolve(listen, "this process").context("ENSEMBLE_LISTEN"),
         None => (role.address)(environment),
     }
 }
@@ -184,7 +184,7 @@ fn listen_address(
 /// Runs the process until shutdown. Errors before the log exists are returned; later ones are
 /// logged too.
 fn process(role: &'static Role, environment: Environment) -> anyhow::Result<ExitCode> {
-    let common: Common = environment.read()?;
+    let common: CommonSettings = environment.read()?;
     platform::raise_file_limit();
     let address = role.check(&environment)?;
     let mut runtime = match common.threads {
@@ -215,7 +215,7 @@ fn process(role: &'static Role, environment: Environment) -> anyhow::Result<Exit
 fn start_telemetry(
     role: &Role,
     address: SocketAddr,
-    common: &Common,
+    common: &CommonSettings,
     environment: &Environment,
 ) -> anyhow::Result<(Arc<Telemetry>, Connector)> {
     let mut tls = common.tls_dir.as_deref().map(Path::new).map(Tls::read).transpose()?;
@@ -230,13 +230,13 @@ fn start_telemetry(
 async fn live(
     role: &'static Role,
     address: SocketAddr,
-    common: Common,
+    common: CommonSettings,
     environment: Environment,
     logs: Logs,
     telemetry: anyhow::Result<(Arc<Telemetry>, Connector)>,
 ) -> anyhow::Result<()> {
     let (telemetry, connector) = telemetry?;
-    let shutdown = Shutdown::listen(common.tied == settings::Switch::On)?;
+    let shutdown = Shutdown::listen(common.exit_with_parent == settings::Switch::On)?;
     let chassis = Chassis {
         role: role.name,
         address,
@@ -259,8 +259,8 @@ async fn live(
 /// Rejects addresses that are reachable from a public network in clear text, because such a port
 /// serves every client. `secure` means that the port accepts only TLS.
 pub(crate) fn refuse_clear_text(address: SocketAddr, secure: bool) -> anyhow::Result<()> {
-    let protection = "TLS; set CHASSIS_TLS_DIR (`ensemble certs` creates the files) without \
-                      CHASSIS_TLS_OPTIONAL";
+    let protection = "TLS; set ENSEMBLE_TLS_DIR (`ensemble certs` creates the files) without \
+                      ENSEMBLE_TLS_OPTIONAL";
     refuse_public_address(address, secure, protection)
 }
 
@@ -315,7 +315,8 @@ fn help(role: &Role, program: &str) -> String {
     let _ = writeln!(text, "{}\n", role.about);
     let _ = writeln!(text, "Usage: {program}{}", arguments.concat());
     let _ = writeln!(text, "       {program} health [SERVICE]   checks the running process\n");
-    for (prefix, variables) in [role.variables, (Common::PREFIX, Common::VARIABLES)] {
+    for (prefix, variables) in [role.variables, (CommonSettings::PREFIX, CommonSettings::VARIABLES)]
+    {
         for variable in variables {
             let _ = write!(text, "{prefix}{}", variable.field.to_uppercase());
             if !variable.default.is_empty() {
@@ -343,7 +344,7 @@ pub(crate) fn listen_error(address: SocketAddr, error: &io::Error) -> anyhow::Er
         (io::ErrorKind::PermissionDenied, reserved.as_str()),
     ];
     let remedy = remedies.iter().find(|(kind, _)| *kind == error.kind());
-    let remedy = remedy.map_or("choose another address with CHASSIS_LISTEN", |(_, remedy)| remedy);
+    let remedy = remedy.map_or("choose another address with ENSEMBLE_LISTEN", |(_, remedy)| remedy);
     anyhow::anyhow!("cannot listen on {address}: {error}; {remedy}")
 }
 

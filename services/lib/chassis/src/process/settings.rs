@@ -82,7 +82,7 @@ pub enum LogFormat {
 
 settings! {
     /// The settings that all roles share.
-    pub struct Common from "CHASSIS_" {
+    pub struct CommonSettings from "ENSEMBLE_" {
         /// Address and port to listen on, instead of the role's own.
         listen: Option<String> = "",
         /// `on` listens on all interfaces, for a container in several networks. The process still
@@ -108,11 +108,11 @@ settings! {
         /// The most concurrent connections; more wait to be accepted.
         connections: usize = "4096",
         /// `on` stops the process when standard input closes, which means that the parent exited.
-        tied: Switch = "off",
+        exit_with_parent: Switch = "off",
     }
 }
 
-impl Common {
+impl CommonSettings {
     /// Returns the address to bind for a process with this address.
     pub(crate) fn bound(&self, address: SocketAddr) -> SocketAddr {
         let all: IpAddr = match address {
@@ -223,23 +223,23 @@ pub fn resolve(address: &str, what: &str) -> anyhow::Result<SocketAddr> {
 mod tests {
     use super::*;
 
-    fn read(variables: &[(&str, &str)]) -> Result<Common, String> {
+    fn read(variables: &[(&str, &str)]) -> Result<CommonSettings, String> {
         let owned = variables.iter().map(|(name, value)| (name.to_string(), value.to_string()));
         Environment::from_iter(owned).read().map_err(|error| format!("{error:#}"))
     }
 
     #[test]
     fn unset_and_empty_variables_have_defaults() {
-        let common = read(&[("CHASSIS_LOG", ""), ("RAFT_ID", "1")]).unwrap();
+        let common = read(&[("ENSEMBLE_LOG", ""), ("RAFT_ID", "1")]).unwrap();
         assert_eq!((common.log.as_str(), common.grace_ms, common.listen), ("info", 5000, None));
     }
 
     #[test]
     fn error_names_the_variable() {
         for (name, value, reason) in [
-            ("CHASSIS_GRACE", "1", "CHASSIS_GRACE: unknown variable; use one of CHASSIS_LISTEN"),
-            ("CHASSIS_GRACE_MS", "soon", "CHASSIS_GRACE_MS=soon"),
-            ("CHASSIS_FAULTS", "yes", "CHASSIS_FAULTS=yes"),
+            ("ENSEMBLE_GRACE", "1", "ENSEMBLE_GRACE: unknown variable; use one of ENSEMBLE_LISTEN"),
+            ("ENSEMBLE_GRACE_MS", "soon", "ENSEMBLE_GRACE_MS=soon"),
+            ("ENSEMBLE_FAULTS", "yes", "ENSEMBLE_FAULTS=yes"),
         ] {
             let error = read(&[(name, value)]).unwrap_err();
             assert!(error.contains(reason), "{error}");

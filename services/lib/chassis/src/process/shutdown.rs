@@ -31,8 +31,8 @@ impl Shutdown {
         *self.0.borrow()
     }
 
-    /// Listens for signals and, when `tied`, for the end of standard input.
-    pub(crate) fn listen(tied: bool) -> anyhow::Result<Self> {
+    /// Listens for signals and, when `exit_with_parent`, for the end of standard input.
+    pub(crate) fn listen(exit_with_parent: bool) -> anyhow::Result<Self> {
         let stop = Self::default();
         let mut signals = StopSignals::listen().context("listening for signals")?;
         let (signalled, input) = (stop.clone(), stop.clone());
@@ -47,7 +47,7 @@ impl Shutdown {
                 info!(?signal, "stop signal received");
             }
         });
-        if tied {
+        if exit_with_parent {
             // This is a thread because a task that reads standard input would block the end of the
             // runtime.
             thread::Builder::new().name("tied".into()).spawn(move || {

@@ -137,7 +137,7 @@ impl Chassis {
     }
 
     /// Listens on a TCP port that speaks a protocol of its own. The returned future accepts
-    /// connections until shutdown, at most `CHASSIS_CONNECTIONS` at once, and runs `serve` for
+    /// connections until shutdown, at most `ENSEMBLE_CONNECTIONS` at once, and runs `serve` for
     /// each. A connection that is still open after the grace period is cut, and one whose peer has
     /// vanished after some minutes.
     ///

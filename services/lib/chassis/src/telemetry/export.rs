@@ -69,7 +69,7 @@ impl Signal {
         let by_tls = needs_tls(url).with_context(|| variable)?;
         anyhow::ensure!(
             has_tls || !by_tls,
-            "{variable}={url}: mutual TLS needs certificates; set CHASSIS_TLS_DIR, or use http://HOST:PORT"
+            "{variable}={url}: mutual TLS needs certificates; set ENSEMBLE_TLS_DIR, or use http://HOST:PORT"
         );
         Ok(())
     }
@@ -255,7 +255,7 @@ mod tests {
             ("http://127.0.0.1:4317", false, None),
             ("http://127.0.0.1:4317/", true, None),
             ("https://127.0.0.1:4317", true, None),
-            ("https://127.0.0.1:4317", false, Some("set CHASSIS_TLS_DIR")),
+            ("https://127.0.0.1:4317", false, Some("set ENSEMBLE_TLS_DIR")),
             ("127.0.0.1:4317", false, Some("use http://HOST:PORT")),
             ("http://", false, Some("use http://HOST:PORT")),
             ("grpc://127.0.0.1:4317", true, Some("use http://HOST:PORT")),

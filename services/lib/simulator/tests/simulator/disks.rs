@@ -21,12 +21,13 @@ fn slow(sync: u64) -> FaultProfile {
 
 /// Runs until this time and returns all notices, with the time of each in milliseconds.
 fn run(simulator: &mut Simulator<Puppet>, until: u64) -> Vec<(u64, u32)> {
-    let mut notices = Vec::new();
+    let mut notifications = Vec::new();
     simulator.run_until(ms(until), |_, step| {
         let now = u64::try_from(step.now.as_millis()).expect("a short run");
-        notices.extend(step.notices.into_iter().map(|notice| (now, notice)));
+        notifications
+            .extend(step.notifications.into_iter().map(|notification| (now, notification)));
     });
-    notices
+    notifications
 }
 
 /// Persists a record, and then says so.
@@ -50,7 +51,7 @@ fn effects_after_a_record_wait_for_its_sync() {
     assert_eq!(simulator.records(N1), [0; 0]);
     assert_eq!(run(&mut simulator, 20), [(10, 2)]);
     assert_eq!(simulator.records(N1), [7, 8]);
-    assert_eq!(seen(&simulator, N2), ["1 n1 says 1", "11 n1 says 2"]);
+    assert_eq!(seen(&simulator, N2), ["1 from n1 1", "11 from n1 2"]);
 }
 
 #[test]
@@ -94,8 +95,8 @@ fn stalled_sync_takes_longer_than_others() {
         let profile = FaultProfile { stalling: 0.5, stall: ms(500), ..slow(10) };
         simulator.set_fault_profile(profile);
         simulator.request(N1, persist);
-        let notices = run(&mut simulator, 1_000);
-        lengths.insert(notices[0].0);
+        let notifications = run(&mut simulator, 1_000);
+        lengths.insert(notifications[0].0);
     }
     assert!(50 < lengths.len() && lengths.first() == Some(&10), "{lengths:?}");
     assert!(lengths.last().is_some_and(|last| (400..=500).contains(last)), "{lengths:?}");
@@ -210,9 +211,9 @@ fn crash_outcomes(before: u64) -> BTreeSet<(usize, usize)> {
             out.notify(1);
             out.notify(2);
         });
-        let notices = run(&mut simulator, before + 30).len();
+        let notifications = run(&mut simulator, before + 30).len();
         if !simulator.is_up(N1) {
-            crash_outcomes.insert((simulator.records(N1).len(), notices));
+            crash_outcomes.insert((simulator.records(N1).len(), notifications));
         }
     }
     crash_outcomes

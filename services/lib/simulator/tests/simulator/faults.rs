@@ -74,7 +74,7 @@ fn message_of_a_crashed_sender_reaches_a_later_incarnation() {
     simulator.crash(N2);
     simulator.start(N2);
     run(&mut simulator, 100);
-    assert_eq!(seen(&simulator, N2), ["40 n1 says 9"], "by the time since its own start");
+    assert_eq!(seen(&simulator, N2), ["40 from n1 9"], "by the time since its own start");
 }
 
 #[test]
@@ -88,14 +88,14 @@ fn crash_in_a_step_performs_only_earlier_effects() {
             out.notify(2);
             out.send(N2, 3);
         });
-        let mut notices = Vec::new();
+        let mut notifications = Vec::new();
         simulator.run_until(ms(10), |_, step: Step<Puppet>| {
             assert_eq!(step.crashed, step.node == N1);
-            notices.extend(step.notices);
+            notifications.extend(step.notifications);
         });
         assert!(!simulator.is_up(N1));
         assert_eq!(simulator.records(N1), &[1][..kept.min(1)]);
-        assert_eq!(notices, if 2 <= kept { vec![2] } else { vec![] });
+        assert_eq!(notifications, if 2 <= kept { vec![2] } else { vec![] });
         assert_eq!(seen(&simulator, N2).len(), usize::from(3 <= kept));
     }
 }
@@ -117,7 +117,7 @@ fn paused_node_receives_everything_after_it_resumes() {
     run(&mut simulator, 1_000);
     let mut seen = seen(&simulator, N1);
     seen[..2].sort_unstable();
-    assert_eq!(seen, ["500 n2 says 7", "500 timeout 'a'", "900 timeout 'b'"]);
+    assert_eq!(seen, ["500 from n2 7", "500 timeout 'a'", "900 timeout 'b'"]);
 }
 
 #[test]
@@ -155,9 +155,9 @@ fn cut_drops_messages_in_one_direction_and_those_in_flight() {
     simulator.mend(N1, N2);
     simulator.request(N1, |out| out.send(N2, 5));
     run(&mut simulator, 100);
-    assert_eq!(seen(&simulator, N1), ["15 n2 says 4"]);
-    assert_eq!(seen(&simulator, N2), ["60 n1 says 5"]);
-    assert_eq!(seen(&simulator, N3), ["15 n1 says 3"]);
+    assert_eq!(seen(&simulator, N1), ["15 from n2 4"]);
+    assert_eq!(seen(&simulator, N2), ["60 from n1 5"]);
+    assert_eq!(seen(&simulator, N3), ["15 from n1 3"]);
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn partition_cuts_both_directions_between_groups() {
     {
         assert_eq!(simulator.is_cut(from, to), is_cut, "{from} to {to}");
     }
-    simulator.mend_every_cut();
+    simulator.heal_all_links();
     assert!(!simulator.is_cut(N1, N2) && !simulator.is_cut(N3, N2));
 }
 
@@ -225,7 +225,7 @@ fn new_node_can_join_later() {
     simulator.start(NodeId(9));
     simulator.request(N1, |out| out.send(NodeId(9), 2));
     run(&mut simulator, 300);
-    assert_eq!(seen(&simulator, NodeId(9)), ["1 n1 says 2"]);
+    assert_eq!(seen(&simulator, NodeId(9)), ["1 from n1 2"]);
 }
 
 #[test]
@@ -261,8 +261,8 @@ fn heal_ends_all_faults() {
         out.send(N3, 3);
     });
     run(&mut simulator, 300);
-    assert_eq!(seen(&simulator, N1), ["1 n2 says 2"]);
-    assert_eq!(seen(&simulator, N3), ["101 n2 says 3"]);
+    assert_eq!(seen(&simulator, N1), ["1 from n2 2"]);
+    assert_eq!(seen(&simulator, N3), ["101 from n2 3"]);
     assert_eq!(simulator.records(N3), [1]);
 }
 

@@ -30,7 +30,7 @@ impl Protocol for Puppet {
     type Message = u32;
     type Timer = char;
     type Request = fn(&mut Outbox<Self>);
-    type Notice = u32;
+    type Notification = u32;
     type Record = u32;
     type View = ();
 

@@ -33,8 +33,8 @@ fn trace(seed: u64, profile: FaultProfile) -> String {
 fn each_seed_has_one_trace_of_its_own() {
     let mut traces = BTreeSet::new();
     for seed in 0..20 {
-        let first = trace(seed, FaultProfile::stormy());
-        assert_eq!(first, trace(seed, FaultProfile::stormy()));
+        let first = trace(seed, FaultProfile::harsh());
+        assert_eq!(first, trace(seed, FaultProfile::harsh()));
         traces.insert(first);
     }
     assert_eq!(traces.len(), 20);

@@ -55,7 +55,7 @@ fn mebibytes(text: &str, field: &str) -> Option<f64> {
 }
 
 /// The processor time of a process: in nanoseconds where the kernel keeps them, else in ticks.
-pub fn processor_time(pid: u32) -> anyhow::Result<Duration> {
+pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
     scheduled_time(pid).map_or_else(|| ticking_time(pid), Ok)
 }
 
@@ -67,9 +67,8 @@ pub fn ticking_time(pid: u32) -> anyhow::Result<Duration> {
 }
 
 /// Watches processes for a while, and returns how much of one core they use together, in percent.
-pub async fn processor_percent(processes: &[Process], length: Duration) -> anyhow::Result<f64> {
-    let used =
-        || processes.iter().map(|one| processor_time(one.pid())).sum::<anyhow::Result<Duration>>();
+pub async fn cpu_percent(processes: &[Process], length: Duration) -> anyhow::Result<f64> {
+    let used = || processes.iter().map(|one| cpu_time(one.pid())).sum::<anyhow::Result<Duration>>();
     let (before, started) = (used()?, Instant::now());
     tokio::time::sleep(length).await;
     let used = used()?.saturating_sub(before);

@@ -86,7 +86,7 @@ fn guarantees_hold_with_mild_faults() {
 
 #[test]
 fn guarantees_hold_with_extreme_faults() {
-    run("stormy", &FaultProfile::stormy(), true, 150);
+    run("stormy", &FaultProfile::harsh(), true, 150);
 }
 
 #[test]

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use multicast_protocol::{Batch, Config, Multicast, Notice, Phase, Post, Request, Stamp, ViewId};
+use multicast_protocol::{
+    Batch, Config, Multicast, Notification, Phase, Post, Request, Stamp, ViewId,
+};
 use protocol::{NodeId, Protocol as _};
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
@@ -121,28 +123,28 @@ impl Storm {
                 self.nodes.insert(node, Deliveries { incarnation, last: Stamp::ZERO, numbers });
             }
         }
-        for notice in step.notices {
-            match notice {
-                Notice::Delivered(batch) => self.check_delivery(node, batch),
-                Notice::Skipped(stamp) => {
+        for notification in step.notifications {
+            match notification {
+                Notification::Delivered(batch) => self.check_delivery(node, batch),
+                Notification::Skipped(stamp) => {
                     *self.totals.entry("skipped").or_default() += 1;
                     self.nodes.get_mut(&node).expect("it has started").last = stamp;
                 }
-                Notice::Confirmed(author, number) => {
+                Notification::Confirmed(author, number) => {
                     let author = &mut self.authors[author as usize];
                     if author.confirmed < number {
                         (author.confirmed, author.attempt) = (number, None);
                         *self.totals.entry("confirmed").or_default() += 1;
                     }
                 }
-                Notice::Rejected(author, number) => {
+                Notification::Rejected(author, number) => {
                     let author = &mut self.authors[author as usize];
                     author.attempt.take_if(|(at, _)| *at == node && author.sent == number);
                 }
-                Notice::Changed(phase) => {
+                Notification::Changed(phase) => {
                     *self.totals.entry("cut off").or_default() += u64::from(phase == Phase::CutOff);
                 }
-                Notice::Replaced => panic!("{node} runs once"),
+                Notification::Replaced => panic!("{node} runs once"),
             }
         }
     }

@@ -40,7 +40,7 @@ fn guarantees_hold_with_mild_faults() {
 
 #[test]
 fn guarantees_hold_with_extreme_faults() {
-    assert_guarantees_with(&FaultProfile::stormy());
+    assert_guarantees_with(&FaultProfile::harsh());
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn same_seed_produces_same_trace() {
         run.run_with_faults();
         run.simulator.take_trace()
     };
-    for profile in [FaultProfile::mild(), FaultProfile::stormy()] {
+    for profile in [FaultProfile::mild(), FaultProfile::harsh()] {
         for seed in 0..10 {
             let first = trace(seed, &profile);
             assert!(500 < first.lines().count());

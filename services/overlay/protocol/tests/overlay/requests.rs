@@ -5,7 +5,7 @@ use std::time::Duration;
 use overlay_protocol::{
     Operation, Part, Piece, Product, Range, Task, Team, Teams, Topology, WordCount,
 };
-use protocol::{NodeId, Ticket, Trace};
+use protocol::{NodeId, RequestId, Trace};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -15,7 +15,7 @@ use crate::ms;
 pub(crate) struct Asked {
     pub(crate) at: Duration,
     pub(crate) process: NodeId,
-    pub(crate) ticket: Ticket,
+    pub(crate) request_id: RequestId,
     pub(crate) task: Task,
     pub(crate) hops: Vec<NodeId>,
     /// When the client cancels the request, if it does.
@@ -69,7 +69,7 @@ fn draw(number: u64, at: Duration, topology: &Topology, text: &[u8], random: &mu
         trace: Trace::default(),
     };
     let leaves = random.random_bool(0.1).then(|| at + ms(random.random_range(0..500)));
-    Asked { at, process, ticket: Ticket(number), task, hops, leaves }
+    Asked { at, process, request_id: RequestId(number), task, hops, leaves }
 }
 
 /// Returns the teams that a client can request from a process.

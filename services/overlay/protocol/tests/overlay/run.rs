@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use overlay_protocol::{
-    Config, Notice, Operation, Overlay, Part, Report, Request, Task, Topology, View,
+    Config, Notification, Operation, Overlay, Part, Report, Request, Task, Topology, View,
 };
-use protocol::{NodeId, Protocol as _, Ticket, Trace};
+use protocol::{NodeId, Protocol as _, RequestId, Trace};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use simulator::{FaultProfile, Simulator, Step};
@@ -30,8 +30,8 @@ pub(crate) struct Run {
     config: Config,
     profile: FaultProfile,
     /// Requests without an outcome.
-    open: BTreeMap<Ticket, Open>,
-    answers: BTreeMap<Ticket, Report>,
+    open: BTreeMap<RequestId, Open>,
+    answers: BTreeMap<RequestId, Report>,
     /// The longest time that each process may have been paused.
     paused_time: BTreeMap<NodeId, Duration>,
     seen: Duration,
@@ -132,7 +132,7 @@ impl Run {
 
     /// Sends another request to the leader and returns its complete result.
     fn answer_to(&mut self, operation: Operation) -> Report {
-        let ticket = Ticket(1_000 + operation as u64);
+        let request_id = RequestId(1_000 + operation as u64);
         let topology = Topology::two_hosts();
         let task = Task {
             operation,
@@ -143,10 +143,10 @@ impl Run {
             trace: Trace::default(),
         };
         let at = self.simulator.now();
-        let asked = Asked { at, process: NodeId(1), ticket, task, hops: vec![], leaves: None };
+        let asked = Asked { at, process: NodeId(1), request_id, task, hops: vec![], leaves: None };
         self.ask(asked);
         self.run_until(at + BUDGET);
-        let report = self.answers.remove(&ticket).expect("the leader answers");
+        let report = self.answers.remove(&request_id).expect("the leader answers");
         assert_eq!((&report.missing[..], &report.detours[..]), (&[][..], &[][..]));
         report
     }
@@ -156,13 +156,13 @@ impl Run {
         if !self.simulator.is_up(asked.process) {
             return;
         }
-        let Asked { process, ticket, task, hops, leaves, .. } = asked.clone();
-        self.simulator.request(process, Request::Forward(ticket, task, hops));
+        let Asked { process, request_id, task, hops, leaves, .. } = asked.clone();
+        self.simulator.request(process, Request::Forward(request_id, task, hops));
         if let Some(leaves) = leaves {
-            self.simulator.request_at(leaves, process, Request::Cancel(ticket));
+            self.simulator.request_at(leaves, process, Request::Cancel(request_id));
         }
         let paused_time = self.paused_time[&process];
-        self.open.insert(ticket, Open { asked, paused_time });
+        self.open.insert(request_id, Open { asked, paused_time });
     }
 
     fn run_until(&mut self, until: Duration) {
@@ -197,35 +197,38 @@ impl Run {
         let View { active, active_limit, queued, queue_limit, .. } = view;
         assert!(active <= active_limit && queued <= queue_limit, "{view:?}");
         assert!(queued == 0 || active == active_limit, "{view:?}");
-        let has_refused = step.notices.iter().any(|notice| matches!(notice, Notice::Refused(..)));
+        let has_refused = step
+            .notifications
+            .iter()
+            .any(|notification| matches!(notification, Notification::Refused(..)));
         assert!(!has_refused || (active, queued) == (active_limit, queue_limit), "{view:?}");
     }
 
     fn react(&mut self, step: Step<Overlay>) {
         self.check_limits(&step);
-        for notice in step.notices {
-            match notice {
-                Notice::Answered(ticket, report) => {
-                    let asked = self.end(ticket, step.now);
+        for notification in step.notifications {
+            match notification {
+                Notification::Answered(request_id, report) => {
+                    let asked = self.end(request_id, step.now);
                     let topology = Topology::two_hosts();
                     audit(&topology, asked.process, &asked.task, &asked.hops, &report);
                     let is_whole = report.missing.is_empty();
                     self.count(if is_whole { "whole" } else { "incomplete" }, 1);
                     self.count("detours", report.detours.len() as u64);
-                    self.answers.insert(ticket, report);
+                    self.answers.insert(request_id, report);
                 }
-                Notice::Refused(ticket, _) => {
+                Notification::Refused(request_id, _) => {
                     self.count("refused", 1);
-                    self.end(ticket, step.now);
+                    self.end(request_id, step.now);
                 }
-                Notice::Expired(ticket) => {
+                Notification::Expired(request_id) => {
                     self.count("expired", 1);
-                    self.end(ticket, step.now);
+                    self.end(request_id, step.now);
                 }
-                Notice::Work(ticket, operation, part) => {
-                    self.work(step.node, ticket, operation, &part);
+                Notification::Work(request_id, operation, part) => {
+                    self.work(step.node, request_id, operation, &part);
                 }
-                Notice::Event(_) => (),
+                Notification::Event(_) => (),
             }
         }
         if step.crashed {
@@ -236,18 +239,18 @@ impl Run {
     }
 
     /// Checks that a client got one outcome in time. Returns its request.
-    fn end(&mut self, ticket: Ticket, now: Duration) -> Asked {
-        let open = self.open.remove(&ticket).expect("a request gets only one response");
+    fn end(&mut self, request_id: RequestId, now: Duration) -> Asked {
+        let open = self.open.remove(&request_id).expect("a request gets only one response");
         let Open { asked, paused_time, .. } = open;
         let paused_time = self.paused_time[&asked.process] - paused_time;
         let budget = asked.task.budget;
         let due = asked.at + budget + budget / 1_000 * DRIFT + paused_time;
-        assert!(now <= due, "the response to {ticket:?} is {:?} late", now - due);
+        assert!(now <= due, "the response to {request_id:?} is {:?} late", now - due);
         asked
     }
 
     /// Simulates the time that a worker needs. Some never finish.
-    fn work(&mut self, node: NodeId, ticket: Ticket, operation: Operation, part: &Part) {
+    fn work(&mut self, node: NodeId, request_id: RequestId, operation: Operation, part: &Part) {
         let random = self.simulator.random();
         if random.random_bool(0.05) && self.seen < DURATION {
             return;
@@ -255,6 +258,6 @@ impl Run {
         let slow = random.random_bool(0.2);
         let takes = ms(random.random_range(0..if slow { 1_000 } else { 50 }));
         let product = work(operation, part);
-        self.simulator.request_at(self.seen + takes, node, Request::Worked(ticket, product));
+        self.simulator.request_at(self.seen + takes, node, Request::Worked(request_id, product));
     }
 }

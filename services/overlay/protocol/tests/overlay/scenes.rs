@@ -11,16 +11,16 @@
 //! | `slow F`, `finish F` | F works until `finish` instead of 5 ms |
 //! | `everything` | shows what is hidden from now on |
 //!
-//! Processes are A to F. Tickets of processes are numbered in order of appearance: `#q1`.
+//! Processes are A to F. RequestIds of processes are numbered in order of appearance: `#q1`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 use goldenscript::ArgumentConsumer;
 use overlay_protocol::{
-    Config, Notice, Operation, Overlay, Part, Product, Request, Task, Team, Topology,
+    Config, Notification, Operation, Overlay, Part, Product, Request, Task, Team, Topology,
 };
-use protocol::{NodeId, Ticket, Trace};
+use protocol::{NodeId, RequestId, Trace};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use simulator::script::Scenario;
@@ -35,10 +35,10 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 #[derive(Default)]
 pub(crate) struct Scene<const ACTIVE: usize, const QUEUE: usize> {
     slow: BTreeSet<NodeId>,
-    unfinished: BTreeMap<NodeId, Vec<(Ticket, Product)>>,
+    unfinished: BTreeMap<NodeId, Vec<(RequestId, Product)>>,
     shows_everything: bool,
     /// The tickets of the processes, in order of appearance.
-    tickets: Vec<String>,
+    request_ids: Vec<String>,
 }
 
 impl<const ACTIVE: usize, const QUEUE: usize> Scenario for Scene<ACTIVE, QUEUE> {
@@ -60,14 +60,14 @@ impl<const ACTIVE: usize, const QUEUE: usize> Scenario for Scene<ACTIVE, QUEUE> 
         if verb == Some("farewell") {
             return Ok(Request::Leave);
         }
-        let ticket = Ticket(words.next_pos().ok_or("which ticket?")?.parse()?);
+        let request_id = RequestId(words.next_pos().ok_or("which ticket?")?.parse()?);
         match verb {
             Some("ask") => {
                 let hops = words.take_key("hops").unwrap_or_default();
                 let hops = hops.split_terminator(',').map(process).collect::<Outcome<_>>()?;
-                Ok(Request::Forward(ticket, task(words)?, hops))
+                Ok(Request::Forward(request_id, task(words)?, hops))
             }
-            Some("leave") => Ok(Request::Cancel(ticket)),
+            Some("leave") => Ok(Request::Cancel(request_id)),
             verb => Err(format!("no client can {verb:?}").into()),
         }
     }
@@ -84,8 +84,8 @@ impl<const ACTIVE: usize, const QUEUE: usize> Scenario for Scene<ACTIVE, QUEUE> 
             "finish" => {
                 let node = process(words.next_pos().ok_or("who?")?)?;
                 self.slow.remove(&node);
-                for (ticket, product) in self.unfinished.remove(&node).unwrap_or_default() {
-                    simulator.request(node, Request::Worked(ticket, product));
+                for (request_id, product) in self.unfinished.remove(&node).unwrap_or_default() {
+                    simulator.request(node, Request::Worked(request_id, product));
                 }
             }
             _ => return Ok(false),
@@ -94,20 +94,20 @@ impl<const ACTIVE: usize, const QUEUE: usize> Scenario for Scene<ACTIVE, QUEUE> 
     }
 
     fn react(&mut self, simulator: &mut Simulator<Overlay>, step: Step<Overlay>) {
-        for notice in step.notices {
-            let Notice::Work(ticket, operation, part) = notice else { continue };
+        for notification in step.notifications {
+            let Notification::Work(request_id, operation, part) = notification else { continue };
             let product = work(operation, &part);
             if self.slow.contains(&step.node) {
-                self.unfinished.entry(step.node).or_default().push((ticket, product));
+                self.unfinished.entry(step.node).or_default().push((request_id, product));
             } else {
-                let done = Request::Worked(ticket, product);
+                let done = Request::Worked(request_id, product);
                 simulator.request_at(step.now + ms(5), step.node, done);
             }
         }
     }
 
     fn format_trace(&mut self, trace: String) -> String {
-        let spared = [" Heartbeat", "> arm ", "> disarm ", "< start", " says "];
+        let spared = [" Heartbeat", "> arm ", "> disarm ", "< start", "< from "];
         let all = self.shows_everything;
         let shown = |line: &&str| all || !spared.iter().any(|word| line.contains(word));
         let lines = trace.lines().filter(shown);
@@ -139,11 +139,11 @@ impl<const ACTIVE: usize, const QUEUE: usize> Scene<ACTIVE, QUEUE> {
         renamed + rest
     }
 
-    fn name(&mut self, ticket: &str) -> String {
-        let known = self.tickets.iter().position(|known| known == ticket);
+    fn name(&mut self, request_id: &str) -> String {
+        let known = self.request_ids.iter().position(|known| known == request_id);
         let index = known.unwrap_or_else(|| {
-            self.tickets.push(ticket.into());
-            self.tickets.len() - 1
+            self.request_ids.push(request_id.into());
+            self.request_ids.len() - 1
         });
         format!("#q{}", index + 1)
     }

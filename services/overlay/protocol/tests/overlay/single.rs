@@ -1,10 +1,10 @@
 //! Tests with invalid messages, unknown processes and unusual topologies.
 
 use overlay_protocol::{
-    Config, Message, Notice, Operation, Overlay, Part, Place, Report, Request, Role, Task, Team,
-    Teams, Topology,
+    Config, Message, Notification, Operation, Overlay, Part, Place, Report, Request, Role, Task,
+    Team, Teams, Topology,
 };
-use protocol::{Effect, Input, NodeId, Outbox, Protocol, Ticket, Trace};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId, Trace};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -36,24 +36,24 @@ fn step(process: &mut Overlay, input: Input<Overlay>) -> Vec<Effect<Overlay>> {
 #[test]
 fn only_the_asked_process_can_answer_or_cancel() {
     let mut leader = process(A, Topology::two_hosts());
-    let request = Request::Forward(Ticket(1), task(Operation::Process), Vec::new());
+    let request = Request::Forward(RequestId(1), task(Operation::Process), Vec::new());
     let questions = step(&mut leader, Input::Request(request)).into_iter().filter_map(|effect| {
-        let Effect::Send(to, Message::Question { ticket, .. }) = effect else { return None };
-        Some((to, ticket))
+        let Effect::Send(to, Message::Question { request_id, .. }) = effect else { return None };
+        Some((to, request_id))
     });
     let asked: Vec<_> = questions.collect();
     let [(B, of_b), (E, of_e)] = asked[..] else { panic!("{asked:?}") };
     let ignored = leader.view().totals.ignored;
-    let answer = |ticket| Message::Answer { ticket, outcome: Ok(Report::default()) };
-    for (from, ticket) in [(B, of_e), (E, of_b), (C, of_b), (B, Ticket(of_b.0 ^ 1))] {
-        let effects = step(&mut leader, Input::Message(from, answer(ticket)));
-        assert!(effects.is_empty(), "{from} {ticket:?}");
-        assert!(step(&mut leader, Input::Message(from, Message::Cancel(Ticket(1)))).is_empty());
+    let answer = |request_id| Message::Answer { request_id, outcome: Ok(Report::default()) };
+    for (from, request_id) in [(B, of_e), (E, of_b), (C, of_b), (B, RequestId(of_b.0 ^ 1))] {
+        let effects = step(&mut leader, Input::Message(from, answer(request_id)));
+        assert!(effects.is_empty(), "{from} {request_id:?}");
+        assert!(step(&mut leader, Input::Message(from, Message::Cancel(RequestId(1)))).is_empty());
     }
     assert_eq!(leader.view().totals.ignored, ignored + 8);
     assert_eq!(leader.view().active, 1);
-    for (from, ticket) in asked {
-        step(&mut leader, Input::Message(from, answer(ticket)));
+    for (from, request_id) in asked {
+        step(&mut leader, Input::Message(from, answer(request_id)));
     }
     assert_eq!(leader.view().totals.answered, 1);
 }
@@ -62,7 +62,7 @@ fn only_the_asked_process_can_answer_or_cancel() {
 fn messages_from_unknown_processes_are_ignored() {
     let mut leader = process(A, Topology::two_hosts());
     let question = Message::Question {
-        ticket: Ticket(1),
+        request_id: RequestId(1),
         task: task(Operation::Process),
         hops: vec![NodeId(9)],
     };
@@ -86,9 +86,9 @@ fn team_leader_without_workers_reports_the_part_as_missing() {
     let mut alone = process(B, Topology { places: [(A, leader), (B, alone)].into() });
     let task = task(Operation::WordCount);
     let range = task.part.range();
-    let effects = step(&mut alone, Input::Request(Request::Forward(Ticket(1), task, vec![])));
+    let effects = step(&mut alone, Input::Request(Request::Forward(RequestId(1), task, vec![])));
     let names_part = |effect: &Effect<Overlay>| {
-        matches!(effect, Effect::Notify(Notice::Answered(_, report))
+        matches!(effect, Effect::Notify(Notification::Answered(_, report))
             if report.missing.len() == 1 && report.missing[0].part == Some(range))
     };
     assert!(effects.iter().any(names_part), "{effects:?}");

@@ -12,7 +12,7 @@ const EMPTY_KEY: &str = "must have at least one byte";
 const LONG_KEY: &str = "must have at most 4,096 bytes";
 const LONG_VALUE: &str = "must have at most 1,048,576 bytes";
 
-/// Checks an action against the limits. Callers must do this before they propose it.
+/// Checks an action against the limits. PendingRequests must do this before they propose it.
 ///
 /// # Errors
 ///

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::{NodeId, Ticket, Trace};
+use protocol::{NodeId, RequestId, Trace};
 use raft_protocol::linear::{History, OperationId};
 use raft_protocol::store::{
     Action, Answer, Command, Condition, Item, Key, LeaseId, Ordinal, Query, SessionId, Value,
@@ -48,7 +48,7 @@ struct RetriedCommand {
 struct Client {
     name: u64,
     due: Duration,
-    open: Option<Ticket>,
+    open: Option<RequestId>,
     /// The server it usually sends requests to.
     preferred_node: NodeId,
     session: Option<(SessionId, u64)>,
@@ -75,7 +75,7 @@ pub(crate) struct Lease {
 #[derive(Debug)]
 pub(crate) struct Clients {
     clients: Vec<Client>,
-    pub(crate) open: BTreeMap<Ticket, PendingRequest>,
+    pub(crate) open: BTreeMap<RequestId, PendingRequest>,
     pub(crate) history: History,
     pub(crate) leases: BTreeMap<LeaseId, Lease>,
     value_size: usize,
@@ -111,9 +111,9 @@ impl Clients {
         }
     }
 
-    pub(crate) fn ticket(&mut self) -> Ticket {
+    pub(crate) fn request_id(&mut self) -> RequestId {
         self.serial += 1;
-        Ticket(self.serial)
+        RequestId(self.serial)
     }
 
     /// Returns the next request of an idle client, if one is due.
@@ -122,7 +122,7 @@ impl Clients {
         now: Duration,
         nodes: &[NodeId],
         random: &mut StdRng,
-    ) -> Option<(NodeId, Ticket, Request)> {
+    ) -> Option<(NodeId, RequestId, Request)> {
         let ready = |client: &Client| client.open.is_none() && client.due <= now;
         let number = self.clients.iter().position(ready)?;
         let other = random.random_bool(0.3);
@@ -132,24 +132,28 @@ impl Clients {
         }
         let node = client.preferred_node;
         let route = if random.random_bool(0.75) { Route::Forward } else { Route::Here };
-        let ticket = self.ticket();
+        let request_id = self.request_id();
         let (kind, request) = match &mut self.clients[number].retried {
             Some(retried) => {
                 retried.tries += 1;
                 self.counts.add("retried commands", 1);
-                (Kind::InSession, Request::Propose(ticket, retried.command.clone(), route))
+                (Kind::InSession, Request::Propose(request_id, retried.command.clone(), route))
             }
-            None => self.random_request(number, now, (ticket, route), random),
+            None => self.random_request(number, now, (request_id, route), random),
         };
-        self.clients[number].open = Some(ticket);
-        self.open.insert(ticket, PendingRequest { client: number, node, since: now, kind });
-        Some((node, ticket, request))
+        self.clients[number].open = Some(request_id);
+        self.open.insert(request_id, PendingRequest { client: number, node, since: now, kind });
+        Some((node, request_id, request))
     }
 
     /// Returns a put and a read that a healthy server must answer.
-    pub(crate) fn probe_requests(&mut self, now: Duration, node: NodeId) -> [(Ticket, Request); 2] {
+    pub(crate) fn probe_requests(
+        &mut self,
+        now: Duration,
+        node: NodeId,
+    ) -> [(RequestId, Request); 2] {
         let (key, name) = (key(0), 1_000 + node.0);
-        let (put, read) = (self.ticket(), self.ticket());
+        let (put, read) = (self.request_id(), self.request_id());
         let (value, condition) = (self.value(), Condition::Always);
         let action = Action::Put { key: key.clone(), value, lease: None, condition };
         let id = self.history.act(name, now, action.clone());
@@ -168,16 +172,16 @@ impl Clients {
         &mut self,
         number: usize,
         now: Duration,
-        (ticket, route): (Ticket, Route),
+        (request_id, route): (RequestId, Route),
         random: &mut StdRng,
     ) -> (Kind, Request) {
         let name = self.clients[number].name;
-        let propose = |action: Action| Request::Propose(ticket, action.into(), route);
+        let propose = |action: Action| Request::Propose(request_id, action.into(), route);
         match random.random_range(0..100_u32) {
             0..30 => {
                 let key = key(random.random_range(0..KEYS));
                 let id = self.history.get(name, now, key.clone());
-                (Kind::Get(id, key.clone()), Request::Read(ticket, Query::Get(key), route))
+                (Kind::Get(id, key.clone()), Request::Read(request_id, Query::Get(key), route))
             }
             30..65 => {
                 let (key, action) = self.action(number, random);
@@ -191,14 +195,14 @@ impl Clients {
                 });
                 let kind = Kind::Range(gets.collect());
                 let query = Query::Range { prefix: b"k"[..].into(), after: None, limit: 100 };
-                (kind, Request::Read(ticket, query, route))
+                (kind, Request::Read(request_id, query, route))
             }
-            70..85 => self.random_session_command(number, now, (ticket, route), random),
+            70..85 => self.random_session_command(number, now, (request_id, route), random),
             85..98 => {
                 let (kind, action) = self.random_lease_request(number, random);
                 (kind, propose(action))
             }
-            98.. => (Kind::Unchecked, Request::Peek(ticket, Query::Get(key(0)))),
+            98.. => (Kind::Unchecked, Request::Peek(request_id, Query::Get(key(0)))),
         }
     }
 
@@ -206,12 +210,12 @@ impl Clients {
         &mut self,
         number: usize,
         now: Duration,
-        (ticket, route): (Ticket, Route),
+        (request_id, route): (RequestId, Route),
         random: &mut StdRng,
     ) -> (Kind, Request) {
         let name = self.clients[number].name;
         let Some((session, sequence)) = self.clients[number].session else {
-            let request = Request::Propose(ticket, Action::OpenSession.into(), route);
+            let request = Request::Propose(request_id, Action::OpenSession.into(), route);
             return (Kind::OpenSession, request);
         };
         let (key, action) = self.action(number, random);
@@ -222,7 +226,7 @@ impl Clients {
         let command = Command { ordinal: Some(ordinal), action, trace: Trace::default() };
         let retried = RetriedCommand { command: command.clone(), id, key, tries: 1 };
         self.clients[number].retried = Some(retried);
-        (Kind::InSession, Request::Propose(ticket, command, route))
+        (Kind::InSession, Request::Propose(request_id, command, route))
     }
 
     fn random_lease_request(&mut self, number: usize, random: &mut StdRng) -> (Kind, Action) {
@@ -275,8 +279,8 @@ impl Clients {
         (key.clone(), Action::Put { key, value, lease: None, condition })
     }
 
-    pub(crate) fn on_answer(&mut self, ticket: Ticket, now: Duration, answer: Answer) {
-        let Some(open) = self.open.remove(&ticket) else { return };
+    pub(crate) fn on_answer(&mut self, request_id: RequestId, now: Duration, answer: Answer) {
+        let Some(open) = self.open.remove(&request_id) else { return };
         self.counts.add("answers", 1);
         let client = &mut self.clients[open.client];
         (client.open, client.due) = (None, now + ms(5));
@@ -336,24 +340,24 @@ impl Clients {
         self.history.answer(id, now, answer);
     }
 
-    pub(crate) fn on_rejected(&mut self, ticket: Ticket, now: Duration, refusal: &Refusal) {
+    pub(crate) fn on_rejected(&mut self, request_id: RequestId, now: Duration, refusal: &Refusal) {
         if let Refusal::Invalid(field, problem) = refusal {
             panic!("{field}: {problem}");
         }
         let had_no_effect = *refusal != Refusal::Unknown;
         if let Refusal::NotLeader(Some(leader)) = refusal
-            && let Some(open) = self.open.get(&ticket)
+            && let Some(open) = self.open.get(&request_id)
         {
             self.clients[open.client].preferred_node = *leader;
         }
         self.counts.add("rejected requests", u64::from(had_no_effect));
         self.counts.add("overwritten commands", u64::from(*refusal == Refusal::Overwritten));
         self.counts.add("unknown outcomes", u64::from(!had_no_effect));
-        self.end(ticket, now, had_no_effect);
+        self.end(request_id, now, had_no_effect);
     }
 
-    fn end(&mut self, ticket: Ticket, now: Duration, had_no_effect: bool) {
-        let Some(open) = self.open.remove(&ticket) else { return };
+    fn end(&mut self, request_id: RequestId, now: Duration, had_no_effect: bool) {
+        let Some(open) = self.open.remove(&request_id) else { return };
         let client = &mut self.clients[open.client];
         (client.open, client.due) = (None, now + ms(20));
         match open.kind {
@@ -377,18 +381,18 @@ impl Clients {
     /// A server crashed, so its clients lose their connections.
     pub(crate) fn on_crash(&mut self, node: NodeId, now: Duration) {
         let lost = self.open.iter().filter(|(_, open)| open.node == node);
-        for ticket in lost.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            self.end(ticket, now, false);
+        for request_id in lost.map(|(request_id, _)| *request_id).collect::<Vec<_>>() {
+            self.end(request_id, now, false);
         }
     }
 
     /// Times out old requests, and returns them so that the servers can cancel them.
-    pub(crate) fn time_out_requests(&mut self, now: Duration) -> Vec<(NodeId, Ticket)> {
+    pub(crate) fn time_out_requests(&mut self, now: Duration) -> Vec<(NodeId, RequestId)> {
         let late = self.open.iter().filter(|(_, open)| open.since + REQUEST_TIMEOUT <= now);
-        let late = late.map(|(ticket, open)| (open.node, *ticket)).collect::<Vec<_>>();
-        for (_, ticket) in &late {
+        let late = late.map(|(request_id, open)| (open.node, *request_id)).collect::<Vec<_>>();
+        for (_, request_id) in &late {
             self.counts.add("timeouts", 1);
-            self.end(*ticket, now, false);
+            self.end(*request_id, now, false);
         }
         late
     }

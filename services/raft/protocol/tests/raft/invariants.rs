@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use protocol::NodeId;
 use raft_protocol::store::{Answer, Event, Item, LeaseId, Query, Store};
 use raft_protocol::{
-    Config, Entry, Index, Notice, Occurrence, Payload, Record, Snapshot, Stats, Term,
+    Config, Entry, Index, Notification, Occurrence, Payload, Record, Snapshot, Stats, Term,
 };
 use simulator::{Simulator, Step};
 
@@ -104,12 +104,12 @@ impl InvariantChecker {
         if let Some(observer) = observer {
             self.check_restart(simulator, node, observer);
         }
-        for report in &step.notices {
-            if let Report::Notice(notice) = report {
-                self.check_notice(simulator, node, notice);
+        for report in &step.notifications {
+            if let Report::Notification(notification) = report {
+                self.check_notice(simulator, node, notification);
             }
         }
-        for report in &step.notices {
+        for report in &step.notifications {
             if let Report::Applied(to, term) = report {
                 self.check_applied(simulator, node, (*to, *term));
             }
@@ -216,28 +216,33 @@ impl InvariantChecker {
         server.base = (index, term);
     }
 
-    fn check_notice(&mut self, simulator: &Simulator<ObservedRaft>, node: NodeId, notice: &Notice) {
-        match notice {
-            Notice::Occurred(Occurrence::Won(term)) => {
+    fn check_notice(
+        &mut self,
+        simulator: &Simulator<ObservedRaft>,
+        node: NodeId,
+        notification: &Notification,
+    ) {
+        match notification {
+            Notification::Occurred(Occurrence::Won(term)) => {
                 self.counts.add("elections", 1);
                 let leader = *self.leaders.entry(*term).or_insert(node);
                 assert_eq!(leader, node, "{term:?} has one leader");
                 self.check_leader_completeness(simulator, node, *term);
             }
-            Notice::Occurred(Occurrence::Installed(index)) => {
+            Notification::Occurred(Occurrence::Installed(index)) => {
                 let server = self.servers.entry(node).or_default();
                 (server.applied, server.reported) = (*index, *index);
             }
-            Notice::Changed(events) => self.check_events(node, events),
-            Notice::Occurred(_)
-            | Notice::Answered(..)
-            | Notice::Refused(..)
-            | Notice::Done(_)
-            | Notice::Logged(..)
-            | Notice::Committed(_)
-            | Notice::History(..)
-            | Notice::Configured(_)
-            | Notice::Settled(_) => (),
+            Notification::Changed(events) => self.check_events(node, events),
+            Notification::Occurred(_)
+            | Notification::Answered(..)
+            | Notification::Refused(..)
+            | Notification::Done(_)
+            | Notification::Logged(..)
+            | Notification::Committed(_)
+            | Notification::History(..)
+            | Notification::Configured(_)
+            | Notification::Settled(_) => (),
         }
     }
 

@@ -41,7 +41,7 @@ fn faults(name: &str) -> FaultProfile {
     match name {
         "calm" => FaultProfile::calm(),
         "mild" => FaultProfile::mild(),
-        "stormy" => FaultProfile::stormy(),
+        "stormy" => FaultProfile::harsh(),
         _ => unstable(),
     }
 }

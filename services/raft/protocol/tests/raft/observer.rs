@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol};
-use raft_protocol::{Index, Message, Notice, Raft, Record, Request, Term, Timer, View};
+use raft_protocol::{Index, Message, Notification, Raft, Record, Request, Term, Timer, View};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Report {
-    Notice(Notice),
+    Notification(Notification),
     /// The last applied entry, and the server's term when it applied it. Directly follows the last
     /// record of the step, so all earlier entries are durable.
     Applied(Index, Term),
@@ -56,7 +56,7 @@ impl Protocol for ObservedRaft {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
-    type Notice = Report;
+    type Notification = Report;
     type Record = Record;
     type View = View;
 
@@ -102,7 +102,7 @@ fn forward(effects: impl Iterator<Item = Effect<Raft>>, out: &mut Outbox<Observe
         match effect {
             Effect::Arm(timer, after) => out.arm(timer, after),
             Effect::Disarm(timer) => out.disarm(timer),
-            Effect::Notify(notice) => out.notify(Report::Notice(notice)),
+            Effect::Notify(notification) => out.notify(Report::Notification(notification)),
             Effect::Persist(record) => out.persist(record),
             Effect::Send(to, message) => out.send(to, message),
         }

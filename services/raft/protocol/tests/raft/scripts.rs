@@ -14,7 +14,7 @@
 //! | `everything`, `quiet` | prints all events from here on, or only results |
 //!
 //! Clusters start with three servers in `raft-three`, two in `raft-two`, five in `raft-five`.
-//! Tickets created by servers are renamed `#p1`, `#p2` in order of appearance. By default a message
+//! RequestIds created by servers are renamed `#p1`, `#p2` in order of appearance. By default a message
 //! is shown when it is sent, not when it arrives or is lost; heartbeats and their responses are
 //! hidden.
 
@@ -23,7 +23,7 @@ use std::error::Error;
 use std::fmt::Write as _;
 
 use goldenscript::ArgumentConsumer;
-use protocol::{NodeId, Protocol as _, Ticket};
+use protocol::{NodeId, Protocol as _, RequestId};
 use raft_protocol::store::{Action, Command, Condition, Ordinal, Query, SessionId};
 use raft_protocol::{Change, Config, Configuration, Index, Raft, Record, Request, Route, Standing};
 use rand::rngs::StdRng;
@@ -43,8 +43,8 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 pub(crate) struct Script<const FOUNDERS: u64> {
     detail: Detail,
     output: String,
-    /// Tickets created by servers, in order of appearance.
-    tickets: Vec<String>,
+    /// RequestIds created by servers, in order of appearance.
+    request_ids: Vec<String>,
     /// The last acknowledgement of each server.
     acknowledged: BTreeMap<String, String>,
 }
@@ -54,7 +54,7 @@ enum Detail {
     #[default]
     Normal,
     Everything,
-    Notices,
+    Notifications,
 }
 
 impl<const FOUNDERS: u64> Scenario for Script<FOUNDERS> {
@@ -74,20 +74,20 @@ impl<const FOUNDERS: u64> Scenario for Script<FOUNDERS> {
 
     fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Outcome<Request> {
         let verb = words.next_pos().ok_or("missing request: write put, get or open")?.to_owned();
-        let ticket = Ticket(words.next_pos().ok_or("missing ticket number")?.parse()?);
+        let request_id = RequestId(words.next_pos().ok_or("missing ticket number")?.parse()?);
         let route = Route::Forward;
         let ordinal = words.take_key("session").map(ordinal).transpose()?;
-        let administer = |change| Ok(Request::Administer(ticket, change, route));
+        let administer = |change| Ok(Request::Administer(request_id, change, route));
         let mut word = || words.next_pos().map(str::to_owned).ok_or("missing argument");
         match verb.as_str() {
             "put" => {
                 let (key, value) = words.next_key().ok_or("missing key and value: write x=red")?;
                 let action = put(key, value.as_bytes());
                 let command = Command { ordinal, ..action.into() };
-                Ok(Request::Propose(ticket, command, route))
+                Ok(Request::Propose(request_id, command, route))
             }
-            "get" => Ok(Request::Read(ticket, Query::Get(word()?.into_bytes().into()), route)),
-            "open" => Ok(Request::Propose(ticket, Action::OpenSession.into(), route)),
+            "get" => Ok(Request::Read(request_id, Query::Get(word()?.into_bytes().into()), route)),
+            "open" => Ok(Request::Propose(request_id, Action::OpenSession.into(), route)),
             "add" | "learner" => {
                 let id = node(&word()?)?;
                 let learns = verb == "learner";
@@ -97,7 +97,7 @@ impl<const FOUNDERS: u64> Scenario for Script<FOUNDERS> {
             "promote" => administer(Change::Promote(node(&word()?)?)),
             "remove" => administer(Change::Remove(node(&word()?)?)),
             "transfer" => administer(Change::Transfer(Some(node(&word()?)?))),
-            "compact" => Ok(Request::Compact(ticket)),
+            "compact" => Ok(Request::Compact(request_id)),
             verb => Err(format!("unknown request {verb}").into()),
         }
     }
@@ -110,14 +110,14 @@ impl<const FOUNDERS: u64> Scenario for Script<FOUNDERS> {
     ) -> Outcome<bool> {
         match name {
             "everything" => self.detail = Detail::Everything,
-            "quiet" => self.detail = Detail::Notices,
+            "quiet" => self.detail = Detail::Notifications,
             "fill" => {
                 let leader = node(words.next_pos().ok_or("missing server: write n1")?)?;
                 let count = words.next_pos().ok_or("missing count")?.parse::<u64>()?;
                 for number in 0..count {
                     let action = put(&format!("large {number}"), &[b'.'; 100_000]);
-                    let ticket = Ticket(FILL_TICKETS + number);
-                    let request = Request::Propose(ticket, action.into(), Route::Here);
+                    let request_id = RequestId(FILL_TICKETS + number);
+                    let request = Request::Propose(request_id, action.into(), Route::Here);
                     simulator.request(leader, request);
                 }
             }
@@ -152,7 +152,7 @@ impl<const FOUNDERS: u64> Script<FOUNDERS> {
         }
         match self.detail {
             Detail::Everything => return true,
-            Detail::Notices => {
+            Detail::Notifications => {
                 let shown =
                     [" request ", "Answered", "Refused", "Occurred", "! crash", "! restart"];
                 return shown.into_iter().any(has);
@@ -167,7 +167,8 @@ impl<const FOUNDERS: u64> Script<FOUNDERS> {
                 return false;
             }
         }
-        let hidden = ["> arm ", "> disarm ", "< start", " says ", "[] commit", "notify Configured"];
+        let hidden =
+            ["> arm ", "> disarm ", "< start", "< from ", "[] commit", "notify Configured"];
         let hidden = hidden.into_iter().chain(["timeout Flush", "timeout Heart", "timeout Commit"]);
         let hidden = hidden.chain(["notify Settled", "notify Changed", "! link to"]);
         let mut hidden = hidden.chain(["! stopped to", "! in vain to"]);
@@ -179,15 +180,15 @@ impl<const FOUNDERS: u64> Script<FOUNDERS> {
         let mut output = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let end = part.find(|after: char| !after.is_ascii_digit()).unwrap_or(part.len());
-            let (ticket, rest) = part.split_at(end);
-            if ticket.len() < 8 {
-                output += &format!("#{ticket}{rest}");
+            let (request_id, rest) = part.split_at(end);
+            if request_id.len() < 8 {
+                output += &format!("#{request_id}{rest}");
                 continue;
             }
-            let known = self.tickets.iter().position(|known| known == ticket);
+            let known = self.request_ids.iter().position(|known| known == request_id);
             let index = known.unwrap_or_else(|| {
-                self.tickets.push(ticket.into());
-                self.tickets.len() - 1
+                self.request_ids.push(request_id.into());
+                self.request_ids.len() - 1
             });
             output += &format!("#p{}{rest}", index + 1);
         }

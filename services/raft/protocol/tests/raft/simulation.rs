@@ -5,9 +5,9 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use protocol::{NodeId, Protocol as _, Ticket};
+use protocol::{NodeId, Protocol as _, RequestId};
 use raft_protocol::{
-    Change, Config, Configuration, Index, Member, Notice, Occurrence, Raft, Record, Refusal,
+    Change, Config, Configuration, Index, Member, Notification, Occurrence, Raft, Record, Refusal,
     Request, Route, Standing,
 };
 use rand::rngs::StdRng;
@@ -104,8 +104,8 @@ pub(crate) struct Simulation {
     next_change: Duration,
     isolation: Option<(Duration, NodeId)>,
     restarts: Vec<(Duration, NodeId)>,
-    changes: BTreeMap<Ticket, NodeId>,
-    deadlines: BTreeMap<Ticket, Duration>,
+    changes: BTreeMap<RequestId, NodeId>,
+    deadlines: BTreeMap<RequestId, Duration>,
     /// When the expiry of a key was first reported, by version.
     expired: BTreeMap<Index, Duration>,
     trace_to: Option<String>,
@@ -200,10 +200,10 @@ impl Simulation {
                 } else if self.simulator.random().random() {
                     // The target starts an election at once, and the isolated leader does not
                     // notice.
-                    let ticket = self.clients.ticket();
+                    let request_id = self.clients.request_id();
                     let change = Change::Transfer(None);
-                    self.changes.insert(ticket, leader);
-                    let request = Request::Administer(ticket, change, Route::Here);
+                    self.changes.insert(request_id, leader);
+                    let request = Request::Administer(request_id, change, Route::Here);
                     self.simulator.request(leader, request);
                     let soon = self.simulator.random().random_range(1..4);
                     self.run_until(self.simulator.now() + ms(soon));
@@ -211,7 +211,7 @@ impl Simulation {
                 self.simulator.partition([leader]);
             }
             self.run_clients_for(ms(400), ms(2));
-            self.simulator.mend_every_cut();
+            self.simulator.heal_all_links();
             self.run_clients_for(ms(400), ms(2));
         }
     }
@@ -242,8 +242,8 @@ impl Simulation {
     /// Sends the requests and executes the planned faults that are due.
     fn send_requests(&mut self) {
         let now = self.simulator.now();
-        for (node, ticket) in self.clients.time_out_requests(now) {
-            self.simulator.request(node, Request::Forget(ticket));
+        for (node, request_id) in self.clients.time_out_requests(now) {
+            self.simulator.request(node, Request::Forget(request_id));
         }
         if let Some((_, leader)) = self.isolation.take_if(|(at, _)| *at <= now) {
             self.isolate_with_one_peer(leader);
@@ -255,14 +255,14 @@ impl Simulation {
             self.next_change = now + ms(self.simulator.random().random_range(100..1_000));
             self.request_change();
         }
-        while let Some((node, ticket, request)) =
+        while let Some((node, request_id, request)) =
             self.clients.next_request(now, &self.servers, self.simulator.random())
         {
             if self.simulator.is_up(node) {
                 self.simulator.request(node, request);
             } else {
                 // A client cannot connect to a stopped server.
-                self.clients.on_rejected(ticket, now, &Refusal::NotLeader(None));
+                self.clients.on_rejected(request_id, now, &Refusal::NotLeader(None));
             }
         }
     }
@@ -287,13 +287,13 @@ impl Simulation {
             _ => Change::Transfer(Some(some)),
         };
         let through = *self.servers.choose(self.simulator.random()).expect("there are some");
-        let ticket = self.clients.ticket();
-        self.changes.insert(ticket, through);
-        let request = Request::Administer(ticket, change, Route::Forward);
+        let request_id = self.clients.request_id();
+        self.changes.insert(request_id, through);
+        let request = Request::Administer(request_id, change, Route::Forward);
         self.simulator.request(through, request);
         if self.simulator.random().random_bool(0.2) {
-            let ticket = self.clients.ticket();
-            self.simulator.request(through, Request::Compact(ticket));
+            let request_id = self.clients.request_id();
+            self.simulator.request(through, Request::Compact(request_id));
         }
     }
 
@@ -306,47 +306,47 @@ impl Simulation {
 
     fn handle_step(&mut self, step: Step<ObservedRaft>) {
         let now = step.now;
-        for report in step.notices {
-            let Report::Notice(notice) = report else { continue };
-            match notice {
-                Notice::Answered(ticket, answer, _) => {
-                    self.deadlines.remove(&ticket);
-                    self.clients.on_answer(ticket, now, answer);
+        for report in step.notifications {
+            let Report::Notification(notification) = report else { continue };
+            match notification {
+                Notification::Answered(request_id, answer, _) => {
+                    self.deadlines.remove(&request_id);
+                    self.clients.on_answer(request_id, now, answer);
                 }
-                Notice::Refused(ticket, refusal) => {
-                    let deadline = self.deadlines.remove(&ticket);
+                Notification::Refused(request_id, refusal) => {
+                    let deadline = self.deadlines.remove(&request_id);
                     let may_be_busy = self.plan.waiting_limit < 16 && refusal == Refusal::Busy;
                     assert!(
                         deadline.is_none() || may_be_busy,
                         "a healthy cluster rejected a request: {refusal:?}"
                     );
-                    if self.changes.remove(&ticket).is_some() {
+                    if self.changes.remove(&request_id).is_some() {
                         self.counts.add("rejected changes", 1);
                     }
-                    self.clients.on_rejected(ticket, now, &refusal);
+                    self.clients.on_rejected(request_id, now, &refusal);
                 }
-                Notice::Done(ticket) => {
-                    let is_change = self.changes.remove(&ticket).is_some();
+                Notification::Done(request_id) => {
+                    let is_change = self.changes.remove(&request_id).is_some();
                     self.counts.add("completed changes", u64::from(is_change));
                 }
-                Notice::Changed(events) => {
+                Notification::Changed(events) => {
                     for event in events.iter().filter(|event| event.expired) {
                         self.expired.entry(event.version).or_insert(now);
                     }
                 }
-                Notice::Occurred(Occurrence::Won(_)) if self.plan.adversarial => {
+                Notification::Occurred(Occurrence::Won(_)) if self.plan.adversarial => {
                     let after = ms(self.simulator.random().random_range(0..20));
                     self.isolation = Some((now + after, step.node));
                 }
-                Notice::Occurred(Occurrence::Stood(_)) if self.plan.adversarial => {
+                Notification::Occurred(Occurrence::Stood(_)) if self.plan.adversarial => {
                     self.crash_random_server(step.node, now);
                 }
-                Notice::History(..)
-                | Notice::Logged(..)
-                | Notice::Committed(_)
-                | Notice::Configured(_)
-                | Notice::Settled(_)
-                | Notice::Occurred(_) => (),
+                Notification::History(..)
+                | Notification::Logged(..)
+                | Notification::Committed(_)
+                | Notification::Configured(_)
+                | Notification::Settled(_)
+                | Notification::Occurred(_) => (),
             }
         }
         if step.crashed {
@@ -367,7 +367,7 @@ impl Simulation {
 
     /// Isolates a leader with one other server, or heals all partitions.
     fn isolate_with_one_peer(&mut self, leader: NodeId) {
-        self.simulator.mend_every_cut();
+        self.simulator.heal_all_links();
         let random = self.simulator.random();
         if random.random_bool(0.7) {
             let other = *self.servers.choose(random).expect("there are some");
@@ -397,8 +397,8 @@ impl Simulation {
         // Responses may have been lost, so pending requests must be cancelled.
         let changes = std::mem::take(&mut self.changes).into_iter();
         let late = self.clients.time_out_requests(until).into_iter();
-        for (node, ticket) in late.chain(changes.map(|(ticket, node)| (node, ticket))) {
-            self.simulator.request(node, Request::Forget(ticket));
+        for (node, request_id) in late.chain(changes.map(|(request_id, node)| (node, request_id))) {
+            self.simulator.request(node, Request::Forget(request_id));
         }
         self.run_until(until + ms(1));
     }
@@ -416,8 +416,8 @@ impl Simulation {
         let (_, members) = self.leader_and_members();
         for (node, _) in members {
             let requests = self.clients.probe_requests(now, node);
-            for (ticket, request) in requests {
-                self.deadlines.insert(ticket, now + MAX_LATENCY);
+            for (request_id, request) in requests {
+                self.deadlines.insert(request_id, now + MAX_LATENCY);
                 self.simulator.request(node, request);
             }
         }

@@ -13,9 +13,9 @@ fn changed_or_withdrawn_vote_is_reported() {
         stage.see(&follower(1, 5, 2, [1, 1]));
         stage.pass(10);
         stage.see(&follower(1, 5, 2, [1, 2]));
-        stage.assert_holds("raft/one-vote");
+        stage.assert_passed("raft/one-vote");
         stage.see(&with(follower(1, 5, 2, [1, 2]), "vote", vote));
-        stage.assert_broken("raft/one-vote", &["raft/1", "voted in term 5 for 2 at"]);
+        stage.assert_failed("raft/one-vote", &["raft/1", "voted in term 5 for 2 at"]);
     }
 }
 
@@ -25,7 +25,7 @@ fn vote_may_change_in_another_term() {
     stage.see(&follower(1, 5, 2, [1, 1]));
     stage.see(&with(follower(1, 6, 3, [1, 1]), "leader", json!(null)));
     stage.see(&with(follower(1, 7, 3, [1, 1]), "vote", json!(null)));
-    stage.assert_nothing_broken();
+    stage.assert_none_failed();
 }
 
 /// Server 1 shows a vote once or twice, restarts, and shows another vote.
@@ -51,7 +51,7 @@ fn vote_over_a_restart(shown: u64, ran: bool, last: u64) -> Stage {
 #[test]
 fn vote_lost_in_a_restart_is_reported() {
     let mut stage = vote_over_a_restart(2, true, 1);
-    stage.assert_broken(
+    stage.assert_failed(
         "raft/one-vote",
         &["raft/1: voted in term 5 for 2", "after a restart for 3"],
     );
@@ -59,11 +59,11 @@ fn vote_lost_in_a_restart_is_reported() {
 
 #[test]
 fn vote_that_may_not_be_durable_may_change_in_a_restart() {
-    vote_over_a_restart(1, true, 1).assert_nothing_broken();
+    vote_over_a_restart(1, true, 1).assert_none_failed();
 }
 
 #[test]
 fn vote_may_change_with_the_cluster_or_the_disk() {
-    vote_over_a_restart(2, false, 1).assert_nothing_broken();
-    vote_over_a_restart(3, true, 0).assert_nothing_broken();
+    vote_over_a_restart(2, false, 1).assert_none_failed();
+    vote_over_a_restart(3, true, 0).assert_none_failed();
 }

@@ -43,7 +43,7 @@ fn no_number_is_used_twice_with_mild_faults() {
 
 #[test]
 fn no_number_is_used_twice_with_extreme_faults() {
-    assert_guarantees(&FaultProfile::stormy(), 0..SEEDS, false);
+    assert_guarantees(&FaultProfile::harsh(), 0..SEEDS, false);
 }
 
 /// The lock is exclusive, beyond what the numbers guarantee, while nodes only crash.
@@ -58,7 +58,7 @@ fn one_caller_at_a_time_has_the_lock_while_nodes_crash() {
 #[test]
 fn same_seed_produces_same_trace() {
     let trace = |seed| {
-        let mut run = Run::new(seed, FaultProfile::stormy(), false);
+        let mut run = Run::new(seed, FaultProfile::harsh(), false);
         run.simulator.start_trace();
         run.run_with_faults();
         run.simulator.take_trace()
@@ -93,7 +93,7 @@ fn restarted_node_ignores_the_token_of_its_last_round() {
 #[test]
 fn nodes_send_nothing_to_themselves() {
     for seed in 0..100 {
-        let mut run = Run::new(seed, FaultProfile::stormy(), false);
+        let mut run = Run::new(seed, FaultProfile::harsh(), false);
         run.simulator.start_trace();
         run.run_with_faults();
         for node in 1..=6 {

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::{NodeId, Protocol as _, Ticket};
+use protocol::{NodeId, Protocol as _, RequestId};
 use rand::Rng as _;
 use simulator::{FaultProfile, Simulator, Step};
 use tokenring_protocol::{
-    Config, Lock, Member, Notice, Number, Refusal, Request, Ring, TokenRing, View,
+    Config, Lock, Member, Notification, Number, Refusal, Request, Ring, TokenRing, View,
 };
 
 use crate::ms;
 
-/// Callers want the lock for this long.
+/// PendingRequests want the lock for this long.
 const DURATION: Duration = Duration::from_secs(8);
 /// After the faults have ended, everything is in order within this time.
 const RECOVERY: Duration = Duration::from_secs(40);
@@ -39,8 +39,8 @@ pub(crate) struct Run {
     /// What callers will ask, by time.
     plan: BTreeMap<(Duration, u64), (NodeId, Asked)>,
     /// Requests without an outcome.
-    open: BTreeMap<Ticket, (NodeId, Asked)>,
-    tickets: u64,
+    open: BTreeMap<RequestId, (NodeId, Asked)>,
+    request_ids: u64,
     used: BTreeSet<Number>,
     /// The locks that are held.
     held: BTreeMap<Number, NodeId>,
@@ -66,7 +66,7 @@ impl Run {
             is_exclusive,
             plan: BTreeMap::new(),
             open: BTreeMap::new(),
-            tickets: 0,
+            request_ids: 0,
             used: BTreeSet::new(),
             held: BTreeMap::new(),
             outcomes: Outcomes::new(),
@@ -81,8 +81,8 @@ impl Run {
     /// Plans a request at a random time from now on.
     fn plan_within(&mut self, time: Duration, node: NodeId, asked: Asked) {
         let after = self.simulator.random().random_range(Duration::ZERO..time);
-        self.tickets += 1;
-        self.plan.insert((self.simulator.now() + after, self.tickets), (node, asked));
+        self.request_ids += 1;
+        self.plan.insert((self.simulator.now() + after, self.request_ids), (node, asked));
     }
 
     pub(crate) fn run_with_faults(&mut self) {
@@ -136,34 +136,34 @@ impl Run {
         if !self.simulator.is_up(node) {
             return;
         }
-        self.tickets += 1;
-        let ticket = Ticket(self.tickets);
+        self.request_ids += 1;
+        let request_id = RequestId(self.request_ids);
         let random = self.simulator.random();
         let request = match asked {
             Asked::Lock => {
                 let (lease, is_try) =
                     (ms(random.random_range(200..1_000)), random.random_bool(0.2));
-                Request::Lock(ticket, Lock { label: String::new(), lease, is_try })
+                Request::Lock(request_id, Lock { label: String::new(), lease, is_try })
             }
-            Asked::Renew(number) => Request::Renew(ticket, number),
-            Asked::Unlock(number) => Request::Unlock(ticket, number),
+            Asked::Renew(number) => Request::Renew(request_id, number),
+            Asked::Unlock(number) => Request::Unlock(request_id, number),
         };
         self.simulator.request(node, request);
-        self.open.insert(ticket, (node, asked));
+        self.open.insert(request_id, (node, asked));
     }
 
     fn react(&mut self, step: Step<TokenRing>) {
-        for notice in step.notices {
-            match notice {
-                Notice::Settled(ticket, outcome) => {
-                    let (node, asked) = self.open.remove(&ticket).expect("one outcome each");
+        for notification in step.notifications {
+            match notification {
+                Notification::Settled(request_id, outcome) => {
+                    let (node, asked) = self.open.remove(&request_id).expect("one outcome each");
                     self.settle(node, asked, outcome);
                 }
-                Notice::Revoked(number, _) => {
+                Notification::Revoked(number, _) => {
                     self.count("revoked");
                     assert_eq!(self.held.remove(&number), Some(step.node), "it was held");
                 }
-                Notice::Ring(_) | Notice::Event(_) => (),
+                Notification::Ring(_) | Notification::Event(_) => (),
             }
         }
         if step.crashed {

@@ -14,7 +14,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
-use protocol::{NodeId, Ticket};
+use protocol::{NodeId, RequestId};
 use simulator::Simulator;
 use simulator::script::Scenario;
 use tokenring_protocol::{Config, Lock, Number, Request, TokenRing};
@@ -37,18 +37,18 @@ impl Scenario for Scene {
 
     fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {
         let verb = words.next_pos().ok_or("what?")?;
-        let ticket = Ticket(words.next_pos().ok_or("which ticket?")?.parse()?);
+        let request_id = RequestId(words.next_pos().ok_or("which ticket?")?.parse()?);
         match verb {
-            "leave" => Ok(Request::Leave(ticket)),
+            "leave" => Ok(Request::Leave(request_id)),
             "lock" | "try" => {
                 let (lease, is_try) = (Duration::from_secs(5), verb == "try");
-                Ok(Request::Lock(ticket, Lock { label: "script".into(), lease, is_try }))
+                Ok(Request::Lock(request_id, Lock { label: "script".into(), lease, is_try }))
             }
             "renew" | "unlock" => {
                 let number = Number(words.next_pos().ok_or("which lock?")?.parse()?);
                 Ok(match verb {
-                    "renew" => Request::Renew(ticket, number),
-                    _ => Request::Unlock(ticket, number),
+                    "renew" => Request::Renew(request_id, number),
+                    _ => Request::Unlock(request_id, number),
                 })
             }
             verb => Err(format!("no caller can {verb}").into()),
@@ -67,7 +67,7 @@ impl Scenario for Scene {
 
     fn format_trace(&mut self, trace: String) -> String {
         let hidden =
-            ["Here(", "forgotten: 0", "arm ", "< start", "< timeout Beat", "Ring(", " says "];
+            ["Here(", "forgotten: 0", "arm ", "< start", "< timeout Beat", "Ring(", "< from "];
         let is_shown =
             |line: &&str| self.shows_everything || !hidden.iter().any(|word| line.contains(word));
         trace.lines().filter(is_shown).map(|line| format!("{line}\n")).collect()

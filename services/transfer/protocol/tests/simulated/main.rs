@@ -10,7 +10,7 @@ use goldenscript::ArgumentConsumer;
 use protocol::{NodeId, Protocol as _};
 use simulator::script::{Scenario, run_scripts};
 use simulator::{FaultProfile, FaultRate, Simulator};
-use transfer_protocol::{Action, Notice};
+use transfer_protocol::{Action, Notification};
 
 use self::node::{LINE, Node, Plan, SERVER, Saved};
 
@@ -33,7 +33,7 @@ fn run(simulator: &mut Simulator<Node>, until: f64, count: usize, done: &mut BTr
     while done.len() < count
         && let Some(step) = simulator.step_until(seconds(until))
     {
-        if step.node != SERVER && step.notices.contains(&Notice::Done) {
+        if step.node != SERVER && step.notifications.contains(&Notification::Done) {
             done.insert(step.node);
         }
     }
@@ -188,7 +188,7 @@ impl Scenario for Script {
 
     fn format_trace(&mut self, trace: String) -> String {
         // What is received was sent before.
-        let is_shown = |line: &&str| !line.contains("> arm") && !line.contains(" says ");
+        let is_shown = |line: &&str| !line.contains("> arm") && !line.contains("< from ");
         trace.split_inclusive('\n').filter(is_shown).collect()
     }
 }

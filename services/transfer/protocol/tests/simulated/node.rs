@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol};
 use transfer_protocol::{
-    Action, Attributes, Greeting, Message, Notice, Packet, Part, Record, Request, Timer, Transfer,
-    View, Welcome, document,
+    Action, Attributes, Greeting, Message, Notification, Packet, Part, Record, Request, Timer,
+    Transfer, View, Welcome, document,
 };
 
 pub(crate) const SERVER: NodeId = NodeId(1);
@@ -234,41 +234,43 @@ impl Node {
                     let mail = Mail { to, from: self.id, packet };
                     out.send(if is_slow { LINE } else { to }, mail);
                 }
-                Effect::Notify(notice) => self.notice(now, number, client, notice, out),
+                Effect::Notify(notification) => {
+                    self.notification(now, number, client, notification, out)
+                }
             }
         }
         self.hash(now, number, out);
     }
 
-    fn notice(
+    fn notification(
         &mut self,
         now: Duration,
         number: u64,
         client: NodeId,
-        notice: Notice,
+        notification: Notification,
         out: &mut Outbox<Self>,
     ) {
-        match &notice {
-            Notice::Found(_) => {
+        match &notification {
+            Notification::Found(_) => {
                 let progress = self.files.get(&client).map_or(0, |file| file.progress);
                 self.drive(now, number, Input::Request(Request::Resume(progress)), out);
             }
-            Notice::Store => {
+            Notification::Store => {
                 let file = self.files.entry(client).or_default();
                 assert!(file.is_whole(self.plan.size), "{client}: {file:?}");
                 out.persist(Saved::Stored(client));
                 self.stored.push(client);
                 self.drive(now, number, Input::Request(Request::Stored), out);
             }
-            Notice::Discard => {
+            Notification::Discard => {
                 self.files.remove(&client);
                 out.persist(Saved::Deleted(client));
             }
-            Notice::Failed(_) | Notice::Closed => _ = self.ends.remove(&number),
-            Notice::Done | Notice::ChangePort => (),
+            Notification::Failed(_) | Notification::Closed => _ = self.ends.remove(&number),
+            Notification::Done | Notification::ChangePort => (),
         }
-        let is_failed = matches!(notice, Notice::Failed(_));
-        out.notify(notice);
+        let is_failed = matches!(notification, Notification::Failed(_));
+        out.notify(notification);
         if is_failed && self.id != SERVER {
             self.begin(now, out);
         }
@@ -310,14 +312,14 @@ impl Protocol for Node {
     type Message = Mail;
     type Timer = (u64, Timer);
     type Request = ();
-    type Notice = Notice;
+    type Notification = Notification;
     type Record = Saved;
     type View = Vec<View>;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         match input {
             Input::Start if [SERVER, LINE].contains(&self.id) => (),
-            Input::Start if self.stored.contains(&self.id) => out.notify(Notice::Done),
+            Input::Start if self.stored.contains(&self.id) => out.notify(Notification::Done),
             Input::Start => self.begin(now, out),
             Input::Message(_, mail) if mail.to != self.id => self.forward(now, mail, out),
             Input::Message(_, Mail { from, packet, .. }) => self.receive(now, from, packet, out),

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use chassis::client::inject::Fault;
+use chassis::client::inject::Injection;
 use chassis::platform::{Signal, send_signal};
 use command::{Frontend, Node, is_of_system};
-use prove::{FaultKind, Site, Work};
+use fault_test::{Cluster, FaultKind, Work};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -96,7 +96,7 @@ fn prepare(home: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> 
     for (variable, port) in port_variables(compose).into_iter().zip(ports) {
         environment.set(variable, port.to_string());
     }
-    environment.set("CHASSIS_FAULTS", "on".to_owned());
+    environment.set("ENSEMBLE_FAULTS", "on".to_owned());
     // There is no console that receives traces.
     environment.set("OTEL_TRACES_EXPORTER", "none".to_owned());
     // Otherwise every local user could run commands during the proof.
@@ -161,7 +161,7 @@ impl Processes {
             // A process in a container gets no signals, so it has to break itself.
             let is_elsewhere = !kinds.is_empty() && self.process(&service).is_none();
             let accepted = match is_elsewhere || kinds.iter().any(|kind| kind.is_of_messages()) {
-                true => Fault::Heal.inject(connector, &address).await,
+                true => Injection::Heal.inject(connector, &address).await,
                 false => match connector.connect(&address, CONNECT_TIMEOUT).await {
                     Ok(_) => Ok(()),
                     Err(error) => Err(format!("{error:#}")),
@@ -169,8 +169,8 @@ impl Processes {
             };
             let system = &self.system;
             let advice = match is_elsewhere {
-                true => "start it with CHASSIS_FAULTS=on, or use --without-faults".to_owned(),
-                false => format!("start it with `CHASSIS_FAULTS=on ensemble up {system}`"),
+                true => "start it with ENSEMBLE_FAULTS=on, or use --without-faults".to_owned(),
+                false => format!("start it with `ENSEMBLE_FAULTS=on ensemble up {system}`"),
             };
             accepted.map_err(|reason| anyhow!("{service}: {reason}; {advice}"))?;
         }
@@ -183,7 +183,7 @@ impl Processes {
     }
 }
 
-impl Site for Processes {
+impl Cluster for Processes {
     fn frontend(&self) -> Arc<dyn Frontend> {
         self.terminal.clone()
     }

@@ -5,7 +5,7 @@ import { badge, iconPath, setText, set, svg, unit } from "./dom.js";
 import { cut, short, words } from "./format.js";
 import { HEALTH, leads, marks, roleOf } from "./state.js";
 
-export class Token {
+export class NodeGlyph {
   /** `open(key)` is called when the node is selected; `gap` is the distance of the text in rem. */
   constructor(node, open, { radius, label = true, detail = false, gap = 0 } = {}) {
     this.radius = radius;

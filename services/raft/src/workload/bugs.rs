@@ -1,40 +1,42 @@
-//! The rules of Raft that `ensemble prove raft --flaw NAME` breaks in the simulator.
+//! The rules of Raft that `ensemble test raft --bug NAME` breaks in the simulator.
 
 use std::collections::BTreeMap;
 
-use protocol::{Effect, Input, NodeId, Ticket};
-use prove::{Defect, Flaw, Model, Outcome, persist_last, simulate};
+use fault_test::{InjectedBug, Model, Mutation, Outcome, persist_last, simulate};
+use protocol::{Effect, Input, NodeId, RequestId};
 use raft_protocol::store::{Action, Answer, Condition, Item, Query};
 use raft_protocol::{
-    Config, Configuration, Index, Member, Message, Notice, Occurrence, Raft, Record, Refusal,
+    Config, Configuration, Index, Member, Message, Notification, Occurrence, Raft, Record, Refusal,
     Request, Route, Standing, Term,
 };
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "persist-after-send",
         about: "A node answers before its disk has what the answer promises",
         run: |seed| {
-            simulate::<Cluster>(seed, Defect { effects: persist_last, ..Defect::default() })
+            simulate::<Cluster>(seed, Mutation { effects: persist_last, ..Mutation::default() })
         },
     },
-    Flaw {
+    InjectedBug {
         name: "forget-vote",
         about: "A node forgets that it has voted, and votes again in the same term",
-        run: |seed| simulate::<Cluster>(seed, Defect { effects: vote_again, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Cluster>(seed, Mutation { effects: vote_again, ..Mutation::default() })
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "vote-for-anyone",
         about: "A node votes for candidates whose log lacks entries",
-        run: |seed| simulate::<Cluster>(seed, Defect { input: trust_log, ..Defect::default() }),
+        run: |seed| simulate::<Cluster>(seed, Mutation { input: trust_log, ..Mutation::default() }),
     },
-    Flaw {
+    InjectedBug {
         name: "read-locally",
         about: "A node answers reads from its own copy without asking the others",
-        run: |seed| simulate::<Cluster>(seed, Defect { input: peek, ..Defect::default() }),
+        run: |seed| simulate::<Cluster>(seed, Mutation { input: peek, ..Mutation::default() }),
     },
 ];
 
@@ -57,8 +59,8 @@ fn trust_log(_: &Raft, mut input: Input<Raft>) -> Option<Input<Raft>> {
 
 fn peek(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
     match input {
-        Input::Request(Request::Read(ticket, query, _)) => {
-            Some(Input::Request(Request::Peek(ticket, query)))
+        Input::Request(Request::Read(request_id, query, _)) => {
+            Some(Input::Request(Request::Peek(request_id, query)))
         }
         Input::Start
         | Input::Message(..)
@@ -87,33 +89,37 @@ impl Model for Cluster {
         Raft::new(Config::of(me), founders, records, StdRng::seed_from_u64(seed))
     }
 
-    fn request(&mut self, ticket: Ticket, random: &mut StdRng) -> (&'static str, Value, Request) {
+    fn request(
+        &mut self,
+        request_id: RequestId,
+        random: &mut StdRng,
+    ) -> (&'static str, Value, Request) {
         let name = format!("k{}", random.random_range(1..=2));
         let key = name.as_bytes().into();
         if random.random_bool(0.4) {
-            let request = Request::Read(ticket, Query::Get(key), Route::Forward);
+            let request = Request::Read(request_id, Query::Get(key), Route::Forward);
             return ("get", json!({ "key": name }), request);
         }
         self.values += 1;
         let text = self.values.to_string();
         let (value, condition) = (text.as_bytes().into(), Condition::Always);
         let action = Action::Put { key, value, lease: None, condition };
-        let request = Request::Propose(ticket, action.into(), Route::Forward);
+        let request = Request::Propose(request_id, action.into(), Route::Forward);
         ("put", json!({ "key": name, "value": text }), request)
     }
 
-    fn outcome(notice: &Notice) -> Option<(Ticket, Outcome)> {
-        if let Notice::Answered(ticket, answer, _) = notice {
-            return Some((*ticket, Outcome::Answered(shown(answer))));
+    fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
+        if let Notification::Answered(request_id, answer, _) = notification {
+            return Some((*request_id, Outcome::Answered(shown(answer))));
         }
-        let Notice::Refused(ticket, refusal) = notice else { return None };
+        let Notification::Refused(request_id, refusal) = notification else { return None };
         let may_be_done = *refusal == Refusal::Unknown;
         let outcome = if may_be_done { Outcome::Unknown } else { Outcome::Failed };
-        Some((*ticket, outcome(format!("{refusal:?}"))))
+        Some((*request_id, outcome(format!("{refusal:?}"))))
     }
 
-    fn check(&mut self, node: NodeId, notice: &Notice) -> Result<(), String> {
-        let Notice::Occurred(Occurrence::Won(term)) = notice else { return Ok(()) };
+    fn check(&mut self, node: NodeId, notification: &Notification) -> Result<(), String> {
+        let Notification::Occurred(Occurrence::Won(term)) = notification else { return Ok(()) };
         let leader = *self.leaders.entry(*term).or_insert(node);
         match leader == node {
             true => Ok(()),
@@ -121,13 +127,13 @@ impl Model for Cluster {
         }
     }
 
-    fn tell_message(from: NodeId, to: NodeId, message: &Message) -> Option<String> {
+    fn describe_message(from: NodeId, to: NodeId, message: &Message) -> Option<String> {
         let Message::Vote { term, granted: true, pre: false } = message else { return None };
         Some(format!("{from} votes for {to} in term {}", term.0))
     }
 
-    fn tell_notice(node: NodeId, notice: &Notice) -> Option<String> {
-        let Notice::Occurred(occurrence) = notice else { return None };
+    fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
+        let Notification::Occurred(occurrence) = notification else { return None };
         if let Occurrence::Stood(term) = occurrence {
             return Some(format!("{node} is a candidate in term {}, with its own vote", term.0));
         }
@@ -155,8 +161,8 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| {
-            simulate::<Cluster>(seed, Defect::default())
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
+            simulate::<Cluster>(seed, Mutation::default())
         });
     }
 }

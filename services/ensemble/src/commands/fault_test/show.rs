@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use command::{Cell as TableCell, Colour, Table, paint};
-use prove::{Options, Progress, Proof, Workload};
+use fault_test::{Options, Progress, TestRun, Workload};
 use tokio::time::Instant;
 
 use crate::clock::short;
@@ -60,21 +60,21 @@ impl Screen {
 }
 
 /// The verdict, the guarantees, and the longest time without service after each kind of fault.
-pub(super) fn summary(workload: &Workload, seed: u64, proof: &Proof, report: &Path) -> String {
-    let (system, calls, faults) = (workload.system, proof.history.calls.len(), proof.strikes.len());
+pub(super) fn summary(workload: &Workload, seed: u64, proof: &TestRun, report: &Path) -> String {
+    let (system, calls, faults) = (workload.system, proof.history.calls.len(), proof.faults.len());
     let time = short(Duration::from_micros(proof.ended_us));
     let verdict = match proof.holds() {
         true => paint(Colour::Green, format!("{system} keeps its word")),
         false => paint(Colour::Red, format!("{system} breaks its word")),
     };
     let mut guarantees = Table::new(["VERDICT", "JUDGED", "GUARANTEE"]);
-    for judgement in &proof.judgements {
-        let verdict = match judgement.holds() {
+    for result in &proof.results {
+        let verdict = match result.holds() {
             Some(true) => TableCell::painted("holds", Colour::Green),
             Some(false) => TableCell::painted("violated", Colour::Red),
             None => TableCell::painted("not judged", Colour::BrightBlack),
         };
-        guarantees.row([verdict, judgement.checked.into(), (&judgement.title).into()]);
+        guarantees.row([verdict, result.checked.into(), (&result.title).into()]);
     }
     let faults = match faults {
         0 => "without faults".to_owned(),
@@ -83,16 +83,16 @@ pub(super) fn summary(workload: &Workload, seed: u64, proof: &Proof, report: &Pa
     };
     let mut text =
         format!("{verdict}: {calls} calls in {time} {faults}, seed {seed}\n\n{guarantees}");
-    for judgement in &proof.judgements {
-        let Some(violation) = &judgement.violation else { continue };
+    for result in &proof.results {
+        let Some(violation) = &result.violation else { continue };
         let reason = violation.reason.trim_end();
-        text = format!("{text}\n\n{}\n{reason}", paint(Colour::Red, &judgement.title));
+        text = format!("{text}\n\n{}\n{reason}", paint(Colour::Red, &result.title));
         for call in violation.calls.iter().filter_map(|place| proof.history.calls.get(*place)) {
             let at = Duration::from_micros(call.began_us).as_secs_f64();
             text = format!("{text}\n{at:8.3} s  {call}");
         }
     }
-    if !proof.strikes.is_empty() {
+    if !proof.faults.is_empty() {
         let mut outages = Table::new(["FAULT", "TIMES", "LONGEST TIME WITHOUT AN ANSWER"]);
         for outage in proof.outages() {
             let longest = short(Duration::from_micros(outage.longest_us));

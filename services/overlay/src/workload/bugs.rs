@@ -1,44 +1,51 @@
-//! The rules of the overlay that `ensemble prove overlay --flaw NAME` breaks in the simulator.
+//! The rules of the overlay that `ensemble test overlay --bug NAME` breaks in the simulator.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
+use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
 use overlay_protocol::{
-    Config, Event, Message, Notice, Operation, Overlay, Part, Request, Task, Team, Teams, Topology,
+    Config, Event, Message, Notification, Operation, Overlay, Part, Request, Task, Team, Teams,
+    Topology,
 };
-use protocol::{Effect, NodeId, Ticket, Trace};
-use prove::{Defect, Flaw, Model, Outcome, simulate};
+use protocol::{Effect, NodeId, RequestId, Trace};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "hide-missing",
         about: "An answer does not name the processes that are missing",
-        run: |seed| simulate::<Hosts>(seed, Defect { effects: hide_missing, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Hosts>(seed, Mutation { effects: hide_missing, ..Mutation::default() })
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "hide-detours",
         about: "An answer does not say that another team leader took part",
-        run: |seed| simulate::<Hosts>(seed, Defect { effects: hide_detours, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Hosts>(seed, Mutation { effects: hide_detours, ..Mutation::default() })
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "old-configuration",
         about: "The leader of the pink team has a configuration without the worker F",
-        run: |seed| simulate::<Hosts<true>>(seed, Defect::default()),
+        run: |seed| simulate::<Hosts<true>>(seed, Mutation::default()),
     },
-    Flaw {
+    InjectedBug {
         name: "keep-first-result",
         about: "A team leader passes on only the first of its results",
-        run: |seed| simulate::<Hosts>(seed, Defect { effects: keep_first, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Hosts>(seed, Mutation { effects: keep_first, ..Mutation::default() })
+        },
     },
 ];
 
 fn hide_missing(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Overlay>> {
     for effect in &mut effects {
-        if let Effect::Notify(Notice::Answered(_, report)) = effect {
+        if let Effect::Notify(Notification::Answered(_, report)) = effect {
             report.missing.clear();
         }
     }
@@ -47,7 +54,7 @@ fn hide_missing(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Ov
 
 fn hide_detours(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Overlay>> {
     for effect in &mut effects {
-        if let Effect::Notify(Notice::Answered(_, report)) = effect {
+        if let Effect::Notify(Notification::Answered(_, report)) = effect {
             report.detours.clear();
         }
     }
@@ -93,7 +100,11 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
         Overlay::new(config, topology, &mut StdRng::seed_from_u64(seed))
     }
 
-    fn request(&mut self, ticket: Ticket, random: &mut StdRng) -> (&'static str, Value, Request) {
+    fn request(
+        &mut self,
+        request_id: RequestId,
+        random: &mut StdRng,
+    ) -> (&'static str, Value, Request) {
         let teams =
             [("both", Teams::BOTH), ("green", Team::Green.into()), ("pink", Team::Pink.into())];
         let (team, teams) = *teams.choose(random).expect("there are some");
@@ -106,12 +117,12 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
             trace: Trace::default(),
         };
         let input = json!({ "operation": "process", "team": team });
-        ("forward", input, Request::Forward(ticket, task, Vec::new()))
+        ("forward", input, Request::Forward(request_id, task, Vec::new()))
     }
 
-    fn outcome(notice: &Notice) -> Option<(Ticket, Outcome)> {
-        match notice {
-            Notice::Answered(ticket, report) => {
+    fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
+        match notification {
+            Notification::Answered(request_id, report) => {
                 let visits: Vec<_> = report.visits.iter().map(|it| name(it.process)).collect();
                 let missing: Vec<_> = report.missing.iter().map(|it| name(it.process)).collect();
                 let detours: Vec<_> = report.detours.iter().map(|it| name(it.through)).collect();
@@ -119,18 +130,20 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
                     "result": report.text, "complete": report.missing.is_empty(),
                     "visits": visits, "missing": missing, "detours": detours,
                 });
-                Some((*ticket, Outcome::Answered(answer)))
+                Some((*request_id, Outcome::Answered(answer)))
             }
-            Notice::Refused(ticket, _) => {
-                Some((*ticket, Outcome::Failed("too many requests".to_owned())))
+            Notification::Refused(request_id, _) => {
+                Some((*request_id, Outcome::Failed("too many requests".to_owned())))
             }
-            Notice::Expired(ticket) => Some((*ticket, Outcome::Failed("too late".to_owned()))),
-            Notice::Work(..) | Notice::Event(_) => None,
+            Notification::Expired(request_id) => {
+                Some((*request_id, Outcome::Failed("too late".to_owned())))
+            }
+            Notification::Work(..) | Notification::Event(_) => None,
         }
     }
 
-    fn tell_notice(node: NodeId, notice: &Notice) -> Option<String> {
-        let Notice::Event(Event::Lost(other)) = notice else { return None };
+    fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
+        let Notification::Event(Event::Lost(other)) = notification else { return None };
         Some(format!("{node} ({}) cannot reach {other} ({})", name(node), name(*other)))
     }
 }
@@ -141,8 +154,8 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| {
-            simulate::<Hosts>(seed, Defect::default())
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
+            simulate::<Hosts>(seed, Mutation::default())
         });
     }
 }

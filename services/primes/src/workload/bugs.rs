@@ -1,26 +1,28 @@
-//! The rules of the primes server that `ensemble prove primes --flaw NAME` breaks.
+//! The rules of the primes server that `ensemble test primes --bug NAME` breaks.
 
+use fault_test::{InjectedBug, cut, respond_to_each, swap_responses};
 use num_bigint::BigUint;
-use prove::{Flaw, answer_each, cut, swap_answers};
 use serde_json::Value;
 
 use super::{answer, line, request};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "ignore-newline",
         about: "The server answers before the whole line has arrived",
-        run: |seed| answer_each(seed, request, |random, input| answer(cut(random, line(input)))),
+        run: |seed| {
+            respond_to_each(seed, request, |random, input| answer(cut(random, line(input))))
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "swap-answers",
         about: "Two clients get each other's answers",
-        run: |seed| swap_answers(seed, request, |input| answer(line(input))),
+        run: |seed| swap_responses(seed, request, |input| answer(line(input))),
     },
-    Flaw {
+    InjectedBug {
         name: "trust-fermat",
         about: "The server trusts a test that some composite numbers pass, such as 341",
-        run: |seed| answer_each(seed, request, |_, input| test_by_fermat(line(input))),
+        run: |seed| respond_to_each(seed, request, |_, input| test_by_fermat(line(input))),
     },
 ];
 
@@ -43,8 +45,8 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| {
-            answer_each(seed, request, |_, input| answer(line(input)))
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
+            respond_to_each(seed, request, |_, input| answer(line(input)))
         });
     }
 }

@@ -1,26 +1,26 @@
-//! The rules of the file transfer that `ensemble prove transfer --flaw NAME` breaks.
+//! The rules of the file transfer that `ensemble test transfer --bug NAME` breaks.
 
 use std::collections::BTreeMap;
 
-use prove::{Flaw, Run, converse};
+use fault_test::{InjectedBug, Run, simulate_service};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::MISSING;
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "persist-after-send",
         about: "The server confirms a file before it is on disk",
         run: |seed| run(seed, Some(Rule::PersistFirst)),
     },
-    Flaw {
+    InjectedBug {
         name: "ignore-hash",
         about: "A file gets its name as soon as it has all of its bytes, right or wrong",
         run: |seed| run(seed, Some(Rule::CompareHashes)),
     },
-    Flaw {
+    InjectedBug {
         name: "name-first",
         about: "A file has its name while its bytes are still arriving",
         run: |seed| run(seed, Some(Rule::NameLast)),
@@ -55,7 +55,7 @@ fn request(random: &mut StdRng) -> (&'static str, Value) {
 fn run(seed: u64, broken: Option<Rule>) -> Run {
     // The hash of each file on the disk.
     let mut files = BTreeMap::<String, Value>::new();
-    converse(seed, request, move |random, inputs| {
+    simulate_service(seed, request, move |random, inputs| {
         let serve = |input: &Value| {
             let (file, sent) = (input["file"].to_string(), input["hash"].clone());
             if sent.is_null() {
@@ -88,6 +88,6 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| run(seed, None));
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| run(seed, None));
     }
 }

@@ -1,35 +1,37 @@
-//! The rules of gossip that `ensemble prove gossip --flaw NAME` breaks in the simulator.
+//! The rules of gossip that `ensemble test gossip --bug NAME` breaks in the simulator.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use gossip_protocol::{Config, Gossip, MemberId, Message, Notice, Request, Rumour};
-use protocol::{Effect, Input, NodeId, Ticket};
-use prove::{Defect, Flaw, Model, Outcome, simulate};
+use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
+use gossip_protocol::{Config, Gossip, MemberId, Message, Notification, Request, Rumour};
+use protocol::{Effect, Input, NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "never-compare",
         about: "Members spread news, but never compare what they know",
-        run: |seed| simulate::<Group>(seed, Defect { effects: never_compare, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Group>(seed, Mutation { effects: never_compare, ..Mutation::default() })
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "compare-counts",
         about: "Members compare how many keys they have, not which values",
         run: |seed| {
-            let defect = Defect { input: drop_same_count, effects: send_count, ..<_>::default() };
+            let defect = Mutation { input: drop_same_count, effects: send_count, ..<_>::default() };
             simulate::<Group>(seed, defect)
         },
     },
-    Flaw {
+    InjectedBug {
         name: "keep-first-value",
         about: "A member keeps the first value of a key that it hears, even if a later one comes",
-        run: |seed| simulate::<Group>(seed, Defect { input: keep_first, ..Defect::default() }),
+        run: |seed| simulate::<Group>(seed, Mutation { input: keep_first, ..Mutation::default() }),
     },
 ];
 
@@ -102,18 +104,23 @@ impl Model for Group {
         Gossip::new(Config::default(), member, [(NodeId(1), "n1".into())].into(), seed)
     }
 
-    fn request(&mut self, ticket: Ticket, random: &mut StdRng) -> (&'static str, Value, Request) {
+    fn request(
+        &mut self,
+        request_id: RequestId,
+        random: &mut StdRng,
+    ) -> (&'static str, Value, Request) {
         self.values += 1;
         let (key, value) = (format!("k{}", random.random_range(1..=KEYS)), self.values.to_string());
-        let request = Request::Publish(ticket, Some(key.as_str().into()), value.as_str().into());
+        let request =
+            Request::Publish(request_id, Some(key.as_str().into()), value.as_str().into());
         ("set", json!({ "key": key, "value": value }), request)
     }
 
-    fn outcome(notice: &Notice) -> Option<(Ticket, Outcome)> {
-        let Notice::Published(ticket, spread) = notice else { return None };
+    fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
+        let Notification::Published(request_id, spread) = notification else { return None };
         let version = format!("{:?}", spread.version);
         let answer = json!({ "version": version, "members": spread.reached.len() });
-        Some((*ticket, Outcome::Answered(answer)))
+        Some((*request_id, Outcome::Answered(answer)))
     }
 
     fn read(&self, node: NodeId, gossip: &Gossip) -> Vec<(&'static str, Value, Value)> {
@@ -129,15 +136,15 @@ impl Model for Group {
         (1..=KEYS).map(get).collect()
     }
 
-    fn tell_notice(node: NodeId, notice: &Notice) -> Option<String> {
-        match notice {
-            Notice::Up(other) => Some(format!("{node} sees that {other} is alive")),
-            Notice::Down(other) => Some(format!("{node} takes {other} for dead")),
-            Notice::Address(..)
-            | Notice::Learned(_)
-            | Notice::Published(..)
-            | Notice::Rejected(..)
-            | Notice::Read(..) => None,
+    fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
+        match notification {
+            Notification::Up(other) => Some(format!("{node} sees that {other} is alive")),
+            Notification::Down(other) => Some(format!("{node} takes {other} for dead")),
+            Notification::Address(..)
+            | Notification::Learned(_)
+            | Notification::Published(..)
+            | Notification::Rejected(..)
+            | Notification::Read(..) => None,
         }
     }
 }
@@ -148,8 +155,8 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| {
-            simulate::<Group>(seed, Defect::default())
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
+            simulate::<Group>(seed, Mutation::default())
         });
     }
 }

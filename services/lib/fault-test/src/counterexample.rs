@@ -17,18 +17,18 @@ const MORE_SEEDS: u64 = 100;
 const LINES: usize = 12;
 
 /// A rule of an algorithm that can be broken.
-pub struct Flaw {
+pub struct InjectedBug {
     /// The name, such as `forget-vote`.
     pub name: &'static str,
     /// What the nodes do wrong, as a sentence without a full stop.
     pub about: &'static str,
-    /// Runs the broken system once: [`simulate`](crate::simulate) with a [`Defect`](crate::Defect).
+    /// Runs the broken system once: [`simulate`](crate::simulate) with a [`Mutation`](crate::Defect).
     pub run: fn(seed: u64) -> Run,
 }
 
 /// A simulation in which a guarantee was violated.
 #[derive(Clone, Debug)]
-pub struct Finding {
+pub struct Counterexample {
     /// Repeats the simulation.
     pub seed: u64,
     /// How many simulations it took to find the first violation.
@@ -43,17 +43,22 @@ pub struct Finding {
 
 /// Runs simulations from a seed on until one violates a guarantee. Returns the one of the first few
 /// findings with the shortest story.
-pub fn find(workload: &Workload, run: fn(u64) -> Run, first: u64, limit: u64) -> Option<Finding> {
+pub fn find(
+    workload: &Workload,
+    run: fn(u64) -> Run,
+    first: u64,
+    limit: u64,
+) -> Option<Counterexample> {
     let limit = limit.min(SEEDS_LIMIT);
     let attempt = |number: u64| {
         let seed = first.wrapping_add(number);
-        Some(Finding { seed, tried: number + 1, ..examine(workload, run(seed))? })
+        Some(Counterexample { seed, tried: number + 1, ..examine(workload, run(seed))? })
     };
     let found = (0..limit).find_map(attempt)?;
     let more = (found.tried..(found.tried + MORE_SEEDS).min(limit)).filter_map(attempt);
     let tried = found.tried;
     let shortest = std::iter::once(found).chain(more).min_by_key(|it| it.story.len())?;
-    Some(Finding { tried, ..shortest })
+    Some(Counterexample { tried, ..shortest })
 }
 
 /// Checks, for a test, that each flaw does damage in one of the first `limit` simulations, and that
@@ -62,11 +67,11 @@ pub fn find(workload: &Workload, run: fn(u64) -> Run, first: u64, limit: u64) ->
 /// # Panics
 ///
 /// A flaw does no damage, or its story is empty.
-pub fn assert_flaws_are_caught(workload: &Workload, limit: u64) {
-    for flaw in workload.flaws {
-        let finding = (0..limit).find_map(|seed| find(workload, flaw.run, seed, 1));
-        let finding = finding.unwrap_or_else(|| panic!("{} does no damage", flaw.name));
-        assert!(!finding.story.is_empty(), "{}: {finding:?}", flaw.name);
+pub fn assert_bugs_are_caught(workload: &Workload, limit: u64) {
+    for bug in workload.bugs {
+        let finding = (0..limit).find_map(|seed| find(workload, bug.run, seed, 1));
+        let finding = finding.unwrap_or_else(|| panic!("{} does no damage", bug.name));
+        assert!(!finding.story.is_empty(), "{}: {finding:?}", bug.name);
     }
 }
 
@@ -76,21 +81,21 @@ pub fn assert_flaws_are_caught(workload: &Workload, limit: u64) {
 /// # Panics
 ///
 /// A flaw is not found, or there is a violation without a flaw.
-pub fn assert_finds_only_flaws(workload: &Workload, flawless: fn(u64) -> Run) {
-    assert_flaws_are_caught(workload, 1_000);
+pub fn assert_finds_only_bugs(workload: &Workload, flawless: fn(u64) -> Run) {
+    assert_bugs_are_caught(workload, 1_000);
     let finding = find(workload, flawless, 0, 50);
     assert!(finding.is_none(), "{finding:?}");
 }
 
-fn examine(workload: &Workload, run: Run) -> Option<Finding> {
+fn examine(workload: &Workload, run: Run) -> Option<Counterexample> {
     let (seed, tried) = (0, 0);
     if let Some(reason) = run.broken {
         let story = about(&reason, run.story);
-        return Some(Finding { seed, tried, guarantee: None, reason, story });
+        return Some(Counterexample { seed, tried, guarantee: None, reason, story });
     }
-    let judgements = (workload.judge)(&run.history);
-    let judgement = judgements.into_iter().find(|judgement| judgement.violation.is_some())?;
-    let violation = judgement.violation?;
+    let results = (workload.judge)(&run.history);
+    let result = results.into_iter().find(|result| result.violation.is_some())?;
+    let violation = result.violation?;
     let calls = violation.calls.iter().filter_map(|place| run.history.calls.get(*place));
     let calls: Vec<_> = calls.collect();
     let from = calls.iter().map(|call| call.began_us).min().unwrap_or_default();
@@ -105,8 +110,8 @@ fn examine(workload: &Workload, run: Run) -> Option<Finding> {
     story.drain(..story.len().saturating_sub(room));
     story.extend(told);
     story.sort_by_key(|(at, _)| *at);
-    let guarantee = Some(judgement.title);
-    Some(Finding { seed, tried, guarantee, reason: violation.reason, story })
+    let guarantee = Some(result.title);
+    Some(Counterexample { seed, tried, guarantee, reason: violation.reason, story })
 }
 
 /// Keeps the lines that belong to a contradiction: those with the same subject, such as `term 5`,

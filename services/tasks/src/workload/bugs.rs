@@ -1,9 +1,9 @@
-//! The rules of the job runner that `ensemble prove tasks --flaw NAME` breaks. The queue is the
+//! The rules of the job runner that `ensemble test tasks --bug NAME` breaks. The queue is the
 //! real one, in an empty database. Its workers only remember which commands they run.
 
 use std::time::Duration;
 
-use prove::{Call, Flaw, Outcome, Run};
+use fault_test::{Call, InjectedBug, Outcome, Run};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -14,23 +14,23 @@ use crate::database::Database;
 use crate::queue::{NewTask, Reader, Result, Transaction};
 use crate::task::{self, End, Filter, Labels, Spec};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "ignore-lease",
         about: "The commands of a worker go on when it is lost",
         run: |seed| run(seed, Some(Rule::StopWithTheWorker)),
     },
-    Flaw {
+    InjectedBug {
         name: "requeue-on-restart",
         about: "A master that restarts gives running tasks to other workers",
         run: |seed| run(seed, Some(Rule::KeepLeases)),
     },
-    Flaw {
+    InjectedBug {
         name: "answer-before-commit",
         about: "A master accepts a task before it is in the database",
         run: |seed| run(seed, Some(Rule::CommitFirst)),
     },
-    Flaw {
+    InjectedBug {
         name: "ignore-keys",
         about: "A master takes a repeated request for another task",
         run: |seed| run(seed, Some(Rule::RecogniseRepetitions)),
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn every_flaw_is_caught() {
-        prove::assert_flaws_are_caught(&WORKLOAD, 5);
-        assert!(prove::find(&WORKLOAD, |seed| run(seed, None), 0, 10).is_none());
+        fault_test::assert_bugs_are_caught(&WORKLOAD, 5);
+        assert!(fault_test::find(&WORKLOAD, |seed| run(seed, None), 0, 10).is_none());
     }
 }

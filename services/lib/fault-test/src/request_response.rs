@@ -18,7 +18,7 @@ type Draw = fn(&mut StdRng) -> (&'static str, Value);
 /// Lets four clients ask at the same time, again and again. `request` draws an operation and its
 /// input, as the clients of the real service do. `serve` answers the inputs of one round, or some
 /// of them with `None` if it refuses.
-pub fn converse(
+pub fn simulate_service(
     seed: u64,
     request: Draw,
     mut serve: impl FnMut(&mut StdRng, &[Value]) -> Vec<Option<Value>>,
@@ -39,16 +39,16 @@ pub fn converse(
     Run { history: History { calls }, ..Run::default() }
 }
 
-/// Runs [`converse`] with a service that answers each input on its own.
-pub fn answer_each(seed: u64, request: Draw, answer: fn(&mut StdRng, &Value) -> Value) -> Run {
-    converse(seed, request, |random, inputs| {
+/// Runs [`simulate_service`] with a service that answers each input on its own.
+pub fn respond_to_each(seed: u64, request: Draw, answer: fn(&mut StdRng, &Value) -> Value) -> Run {
+    simulate_service(seed, request, |random, inputs| {
         inputs.iter().map(|input| Some(answer(random, input))).collect()
     })
 }
 
-/// Runs [`converse`] with a service that sometimes gives its answers to the wrong clients.
-pub fn swap_answers(seed: u64, request: Draw, answer: fn(&Value) -> Value) -> Run {
-    converse(seed, request, |random, inputs| {
+/// Runs [`simulate_service`] with a service that sometimes gives its answers to the wrong clients.
+pub fn swap_responses(seed: u64, request: Draw, answer: fn(&Value) -> Value) -> Run {
+    simulate_service(seed, request, |random, inputs| {
         let mut answers: Vec<_> = inputs.iter().map(answer).map(Some).collect();
         if random.random_bool(0.1) {
             answers.rotate_left(1);

@@ -1,6 +1,6 @@
-//! `ensemble prove`: breaks a running system on purpose, and judges whether it keeps its word.
+//! `ensemble test`: breaks a running system on purpose, and judges whether it keeps its word.
 
-mod flaw;
+mod bug;
 mod show;
 mod site;
 
@@ -16,7 +16,7 @@ use chassis::platform::StopSignals;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use command::VIOLATED;
-use prove::{FaultKind, Proof, Workload};
+use fault_test::{FaultKind, TestRun, Workload};
 
 use self::show::Screen;
 use self::site::{Processes, Volumes};
@@ -55,7 +55,7 @@ struct Options {
     #[arg(long, value_name = "NUMBER", default_value_t = 20,
         value_parser = clap::value_parser!(u64).range(1..=1_000))]
     rate: u64,
-    /// Use the topology that is running, in containers too, which need CHASSIS_FAULTS=on
+    /// Use the topology that is running, in containers too, which need ENSEMBLE_FAULTS=on
     #[arg(long)]
     running: bool,
     /// The folder for the report and the history [default: .ensemble/prove/SYSTEM]
@@ -64,15 +64,15 @@ struct Options {
     /// Break a rule of the algorithm, in the simulator, and tell what comes of it
     #[arg(long, value_name = "NAME", conflicts_with_all =
         ["length", "faults", "without_faults", "clients", "rate", "running", "output"])]
-    flaw: Option<String>,
+    bug: Option<String>,
 }
 
 impl Args for Arguments {
     fn augment_args(command: Command) -> Command {
         let system = |workload: &&'static Workload| {
-            let flaws = workload.flaws.iter();
-            let flaws = flaws.map(|flaw| PossibleValue::new(flaw.name).help(flaw.about));
-            let flaws = PossibleValuesParser::new(flaws);
+            let bugs = workload.bugs.iter();
+            let bugs = bugs.map(|bug| PossibleValue::new(bug.name).help(bug.about));
+            let bugs = PossibleValuesParser::new(bugs);
             let has_protocol = workload.faults.kinds.iter().any(|kind| kind.is_of_messages());
             let kinds = FaultKind::value_variants().iter();
             let kinds = kinds.filter(|kind| has_protocol || !kind.is_of_messages());
@@ -81,7 +81,7 @@ impl Args for Arguments {
             let command = Options::augment_args(Command::new(workload.system));
             let command = command.about(workload.about);
             let command = command.mut_arg("faults", |faults| faults.value_parser(kinds));
-            command.mut_arg("flaw", |flaw| flaw.value_parser(flaws))
+            command.mut_arg("flaw", |bug| bug.value_parser(bugs))
         };
         command
             .subcommand_required(true)
@@ -129,19 +129,19 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 
 pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
     let Arguments { workload, options } = arguments;
-    if let Some(name) = &options.flaw {
-        return flaw::run(workload, name, options.seed, context.palette);
+    if let Some(name) = &options.bug {
+        return bug::run(workload, name, options.seed, context.palette);
     }
     let signals = stop_signals()?;
     let chosen = options.output.as_deref().map(absolute).transpose()?;
     // The processes run in a state folder, because nothing outside of one may be deleted.
     let state = chosen.as_deref().map_or_else(|| context.folder(), |it| Ok(Folder::within(it)))?;
-    let own = state.path().join("prove").join(workload.system);
+    let own = state.path().join("test").join(workload.system);
     let output = chosen.unwrap_or_else(|| own.clone());
     let (report, history) = (output.join("report.html"), output.join("history.jsonl"));
     if output != own {
-        refuse_to_replace(&report, prove::is_report)?;
-        refuse_to_replace(&history, prove::is_history)?;
+        refuse_to_replace(&report, fault_test::is_report)?;
+        refuse_to_replace(&history, fault_test::is_history)?;
     }
     state.make()?;
     fs::create_dir_all(&output).with_context(|| format!("cannot make {}", output.display()))?;
@@ -154,22 +154,21 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     };
     let period = Duration::from_secs(1) / u32::try_from(options.rate)?;
     let clients = options.clients;
-    let plan = prove::Options { seed, length: options.length, clients, period, kinds };
+    let plan = fault_test::Options { seed, length: options.length, clients, period, kinds };
     let proof = if options.running {
         let processes = Processes::new(workload.system, context, Volumes::new())?;
-        prove(workload, &plan, processes, signals).await?
+        test(workload, &plan, processes, signals).await?
     } else {
         let work = async |context: &Context, volumes| {
-            prove(workload, &plan, Processes::new(workload.system, context, volumes)?, signals)
-                .await
+            test(workload, &plan, Processes::new(workload.system, context, volumes)?, signals).await
         };
         site::with_topology(workload.system, &own.join("site"), context, work).await?
     };
     let write = |path: &PathBuf, text: String| {
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
     };
-    write(&report, prove::html(workload, command_line(workload, &options, seed), &proof))?;
-    write(&history, prove::json_lines(&proof.history))?;
+    write(&report, fault_test::html(workload, command_line(workload, &options, seed), &proof))?;
+    write(&history, fault_test::json_lines(&proof.history))?;
     let summary = show::summary(workload, seed, &proof, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
     Ok(if proof.holds() { ExitCode::SUCCESS } else { ExitCode::from(VIOLATED) })
@@ -191,12 +190,12 @@ fn refuse_to_replace(path: &Path, is_ours: fn(&str) -> bool) -> Result<()> {
     Ok(())
 }
 
-async fn prove(
+async fn test(
     workload: &Workload,
-    plan: &prove::Options,
+    plan: &fault_test::Options,
     processes: Processes,
     mut signals: StopSignals,
-) -> Result<Proof> {
+) -> Result<TestRun> {
     let panel = catalog::PANELS.iter().find(|panel| panel.system == workload.system);
     let panel = panel.context("the system has no panel")?;
     processes.assert_accept(&plan.kinds, workload.faults.role).await?;
@@ -210,7 +209,8 @@ async fn prove(
         });
     };
     let tell = |progress| screen.show(progress);
-    let proof = prove::run(workload, panel, Arc::new(processes), plan, tell, interrupted).await;
+    let proof =
+        fault_test::run(workload, panel, Arc::new(processes), plan, tell, interrupted).await;
     screen.clear();
     proof.map_err(|failure| anyhow!("{failure}"))
 }
@@ -218,7 +218,7 @@ async fn prove(
 /// The command that repeats a proof.
 fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
     let seconds = options.length.as_secs();
-    let mut line = format!("ensemble prove {} --for {seconds}s --seed {seed}", workload.system);
+    let mut line = format!("ensemble test {} --for {seconds}s --seed {seed}", workload.system);
     line = format!("{line} --clients {} --rate {}", options.clients, options.rate);
     if options.without_faults {
         line += " --without-faults";

@@ -37,7 +37,7 @@ const snapshotOf = ({ at, stats, nodes, guarantees }) => ({
 });
 
 /** Creates a recording that starts with a snapshot. */
-export class Tape {
+export class Recording {
   constructor(snapshot, frames = []) {
     this.frames = [];
     this.marks = [restored(nothing(), snapshot)];
@@ -77,7 +77,7 @@ export class Tape {
   /** Returns this recording with earlier history before it. */
   after(snapshot, frames) {
     const isEarlier = (frame) => number(record(frame).at) < this.from;
-    const whole = new Tape(snapshot, list(frames).filter(isEarlier));
+    const whole = new Recording(snapshot, list(frames).filter(isEarlier));
     if (whole.from >= this.from) return this;
     whole.record(asFrame(whole.stateAt(Infinity), snapshotOf(this.marks[0])));
     for (const frame of this.frames) whole.record(frame);
@@ -161,5 +161,5 @@ export function opened(textOfFile) {
     }
     last = at;
   }
-  return new Tape(snapshot, whole.frames);
+  return new Recording(snapshot, whole.frames);
 }

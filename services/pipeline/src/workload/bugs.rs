@@ -1,9 +1,9 @@
-//! The rules of the pipeline that `ensemble prove pipeline --flaw NAME` breaks. Members and
+//! The rules of the pipeline that `ensemble test pipeline --bug NAME` breaks. Members and
 //! failover are those of the real registry.
 
 use std::time::{Duration, Instant};
 
-use prove::{Call, Flaw, Outcome, Run, converse, cut};
+use fault_test::{Call, InjectedBug, Outcome, Run, cut, simulate_service};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -13,22 +13,22 @@ use crate::registry::Knowledge;
 use crate::worker::square;
 use crate::{Member, Square};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "ignore-epochs",
         about: "The registry accepts results of a master that was replaced",
         run: |seed| run(seed, Some(Rule::RejectOldEpochs)),
     },
-    Flaw {
+    InjectedBug {
         name: "forget-on-restart",
         about: "The registry keeps epochs and results in memory alone",
         run: |seed| run(seed, Some(Rule::RememberEverything)),
     },
-    Flaw {
+    InjectedBug {
         name: "square-first-digits",
         about: "A worker answers before the whole number has arrived",
         run: |seed| {
-            converse(seed, request, |random, inputs| {
+            simulate_service(seed, request, |random, inputs| {
                 let serve = |input: &Value| {
                     let number = number(input)?.to_string();
                     Some(square(cut(random, &number)).ok()?.into())
@@ -154,6 +154,6 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| run(seed, None));
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| run(seed, None));
     }
 }

@@ -1,31 +1,35 @@
-//! The rules of the ordered multicast that `ensemble prove multicast --flaw NAME` breaks in the
+//! The rules of the ordered multicast that `ensemble test multicast --bug NAME` breaks in the
 //! simulator.
 
 use std::time::Duration;
 
+use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
 use multicast_protocol::{
-    Clock, Config, Message, Multicast, Notice, Packet, Phase, Post, Request, Stamp,
+    Clock, Config, Message, Multicast, Notification, Packet, Phase, Post, Request, Stamp,
 };
-use protocol::{Input, NodeId, Ticket};
-use prove::{Defect, Flaw, Model, Outcome, simulate};
+use protocol::{Input, NodeId, RequestId};
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "deliver-early",
         about: "A node delivers a text before it knows that all members have it",
-        run: |seed| simulate::<Group>(seed, Defect { input: deliver_early, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Group>(seed, Mutation { input: deliver_early, ..Mutation::default() })
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "forget-pending",
         about: "A node begins a view without the texts that others have and that it has to deliver",
-        run: |seed| simulate::<Group>(seed, Defect { input: forget_pending, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Group>(seed, Mutation { input: forget_pending, ..Mutation::default() })
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "ignore-latest-state",
         about: "A node that was cut off leads the next view, although others have newer texts",
-        run: |seed| simulate::<Group>(seed, Defect { input: age_others, ..Defect::default() }),
+        run: |seed| simulate::<Group>(seed, Mutation { input: age_others, ..Mutation::default() }),
     },
 ];
 
@@ -90,20 +94,20 @@ impl Model for Group {
         })
     }
 
-    fn request(&mut self, ticket: Ticket, _: &mut StdRng) -> (&'static str, Value, Request) {
-        let Ticket(author) = ticket;
+    fn request(&mut self, request_id: RequestId, _: &mut StdRng) -> (&'static str, Value, Request) {
+        let RequestId(author) = request_id;
         let text = format!("{author}.1");
         let input = json!({ "text": text });
         let post = Post { author, number: 1, name: String::new(), texts: vec![text] };
         ("send", input, Request::Send(post))
     }
 
-    fn outcome(notice: &Notice) -> Option<(Ticket, Outcome)> {
-        if let Notice::Confirmed(author, _) = notice {
-            return Some((Ticket(*author), Outcome::Answered(json!("delivered"))));
+    fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
+        if let Notification::Confirmed(author, _) = notification {
+            return Some((RequestId(*author), Outcome::Answered(json!("delivered"))));
         }
-        let Notice::Rejected(author, _) = notice else { return None };
-        Some((Ticket(*author), Outcome::Unknown("the group has changed".to_owned())))
+        let Notification::Rejected(author, _) = notification else { return None };
+        Some((RequestId(*author), Outcome::Unknown("the group has changed".to_owned())))
     }
 
     fn read(&self, node: NodeId, multicast: &Multicast) -> Vec<(&'static str, Value, Value)> {
@@ -112,11 +116,11 @@ impl Model for Group {
         texts.map(|text| ("read", json!({ "node": node.to_string() }), json!(text))).collect()
     }
 
-    fn tell_notice(node: NodeId, notice: &Notice) -> Option<String> {
-        if let Notice::Changed(Phase::CutOff) = notice {
+    fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
+        if let Notification::Changed(Phase::CutOff) = notification {
             return Some(format!("{node} cannot reach a majority, and stops"));
         }
-        let Notice::Delivered(batch) = notice else { return None };
+        let Notification::Delivered(batch) = notification else { return None };
         if batch.members.is_empty() {
             return None;
         }
@@ -131,8 +135,8 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| {
-            simulate::<Group>(seed, Defect::default())
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
+            simulate::<Group>(seed, Mutation::default())
         });
     }
 }

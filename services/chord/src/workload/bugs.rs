@@ -1,36 +1,36 @@
-//! The rules of Chord that `ensemble prove chord --flaw NAME` breaks in the simulator.
+//! The rules of Chord that `ensemble test chord --bug NAME` breaks in the simulator.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Answer, Body, Chord, Circle, Config, Event, Id, Key, Message, Mode, Notice, Operation,
-    Outcome as Done, Peer, Refusal, Request,
+    Action, Answer, Body, Chord, Circle, Config, Event, Id, Key, Message, Mode, Notification,
+    Operation, Outcome as Done, Peer, Refusal, Request,
 };
-use protocol::{Input, NodeId, Ticket, Trace};
-use prove::{Defect, Flaw, Model, Outcome, simulate};
+use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
+use protocol::{Input, NodeId, RequestId, Trace};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::value;
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "answer-before-copies",
         about: "A node confirms a save before another node has a copy",
-        run: |seed| simulate::<Ring<1>>(seed, Defect::default()),
+        run: |seed| simulate::<Ring<1>>(seed, Mutation::default()),
     },
-    Flaw {
+    InjectedBug {
         name: "trust-copies",
         about: "A restarted node does not compare its keys with the copies of the others",
-        run: |seed| simulate::<Ring>(seed, Defect { input: trust_copies, ..Defect::default() }),
+        run: |seed| simulate::<Ring>(seed, Mutation { input: trust_copies, ..Mutation::default() }),
     },
-    Flaw {
+    InjectedBug {
         name: "disagree-on-places",
         about: "Each node has another rule for the place of a key on the ring",
-        run: |seed| simulate::<Ring>(seed, Defect { input: shift_key, ..Defect::default() }),
+        run: |seed| simulate::<Ring>(seed, Mutation { input: shift_key, ..Mutation::default() }),
     },
 ];
 
@@ -110,7 +110,7 @@ impl<const COPIES: usize> Model for Ring<COPIES> {
         Chord::new(config, (1..=others).map(peer).collect(), StdRng::seed_from_u64(seed))
     }
 
-    fn request(&mut self, ticket: Ticket, _: &mut StdRng) -> (&'static str, Value, Request) {
+    fn request(&mut self, request_id: RequestId, _: &mut StdRng) -> (&'static str, Value, Request) {
         let name = format!("k{}", self.keys.len());
         let (id, key) = (place(self.keys.len()), bytes(&name));
         let action = Action::Save(bytes(&value(&name)));
@@ -118,17 +118,17 @@ impl<const COPIES: usize> Model for Ring<COPIES> {
         let input = json!({ "key": name });
         self.keys.push(name);
         let deadline = Duration::from_millis(500);
-        ("save", input, Request::Perform(ticket, operation, Mode::Iterative, deadline))
+        ("save", input, Request::Perform(request_id, operation, Mode::Iterative, deadline))
     }
 
-    fn outcome(notice: &Notice) -> Option<(Ticket, Outcome)> {
-        let Notice::Performed(ticket, outcome) = notice else { return None };
+    fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
+        let Notification::Performed(request_id, outcome) = notification else { return None };
         let outcome = match outcome {
             Ok(done) => Outcome::Answered(json!({ "saved": done.outcome == Done::Saved })),
             Err(Refusal::Unknown) => Outcome::Unknown("no answer in time".to_owned()),
             Err(refusal) => Outcome::Failed(format!("{refusal:?}")),
         };
-        Some((*ticket, outcome))
+        Some((*request_id, outcome))
     }
 
     /// Reads the keys for which this node answers.
@@ -145,8 +145,8 @@ impl<const COPIES: usize> Model for Ring<COPIES> {
         read.collect()
     }
 
-    fn tell_notice(node: NodeId, notice: &Notice) -> Option<String> {
-        let Notice::Event(event) = notice else { return None };
+    fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
+        let Notification::Event(event) = notification else { return None };
         match event {
             Event::Founded => Some(format!("{node} starts a ring")),
             Event::Successor(peer) => Some(format!("{node} is followed by {peer:?}")),
@@ -167,13 +167,13 @@ mod tests {
 
     #[test]
     fn every_flaw_is_caught() {
-        prove::assert_flaws_are_caught(&WORKLOAD, 1_000);
+        fault_test::assert_bugs_are_caught(&WORKLOAD, 1_000);
     }
 
     #[test]
     fn algorithm_without_a_flaw_is_not_blamed() {
-        let run = |seed| simulate::<Ring>(seed, Defect::default());
-        let finding = prove::find(&WORKLOAD, run, 0, 30);
+        let run = |seed| simulate::<Ring>(seed, Mutation::default());
+        let finding = fault_test::find(&WORKLOAD, run, 0, 30);
         assert!(finding.is_none(), "{finding:?}");
     }
 }

@@ -7,7 +7,7 @@ const CALLS_LIMIT: usize = 50;
 
 /// A guarantee, and whether it holds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Judgement {
+pub struct CheckResult {
     /// Unique, such as `raft/linearizable`.
     pub id: &'static str,
     /// The guarantee as a sentence.
@@ -27,7 +27,7 @@ pub struct Violation {
     pub calls: Vec<usize>,
 }
 
-impl Judgement {
+impl CheckResult {
     /// The result of judging `checked` calls.
     pub fn new(
         id: &'static str,

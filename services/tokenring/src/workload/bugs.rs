@@ -1,36 +1,42 @@
-//! The rules of the token ring that `ensemble prove tokenring --flaw NAME` breaks in the simulator.
+//! The rules of the token ring that `ensemble test tokenring --bug NAME` breaks in the simulator.
 
 use std::time::Duration;
 
-use protocol::{Effect, NodeId, Ticket};
-use prove::{Defect, Flaw, Model, Outcome, persist_last, simulate};
+use fault_test::{InjectedBug, Model, Mutation, Outcome, persist_last, simulate};
+use protocol::{Effect, NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
-use tokenring_protocol::{Config, Event, HOPS, ID_LIMIT, Lock, Member, Notice, Request, TokenRing};
+use tokenring_protocol::{
+    Config, Event, HOPS, ID_LIMIT, Lock, Member, Notification, Request, TokenRing,
+};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "forget-round",
         about: "A restarted node does not know in which rounds it took part",
         run: |seed| {
-            simulate::<Nodes>(seed, Defect { records: |_| Vec::new(), ..Defect::default() })
+            simulate::<Nodes>(seed, Mutation { records: |_| Vec::new(), ..Mutation::default() })
         },
     },
-    Flaw {
+    InjectedBug {
         name: "persist-after-use",
         about: "A node uses the numbers of a round before its disk has the round",
-        run: |seed| simulate::<Nodes>(seed, Defect { effects: persist_last, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Nodes>(seed, Mutation { effects: persist_last, ..Mutation::default() })
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "forget-creator",
         about: "The fencing number does not contain the node that created the token",
-        run: |seed| simulate::<Nodes>(seed, Defect { effects: omit_creator, ..Defect::default() }),
+        run: |seed| {
+            simulate::<Nodes>(seed, Mutation { effects: omit_creator, ..Mutation::default() })
+        },
     },
-    Flaw {
+    InjectedBug {
         name: "number-per-token",
         about: "The fencing number changes with each new token only, not with each lock",
-        run: |seed| simulate::<Nodes>(seed, Defect { effects: omit_hops, ..Defect::default() }),
+        run: |seed| simulate::<Nodes>(seed, Mutation { effects: omit_hops, ..Mutation::default() }),
     },
 ];
 
@@ -49,7 +55,7 @@ fn renumber(
     change: impl Fn(u64) -> u64,
 ) -> Vec<Effect<TokenRing>> {
     for effect in &mut effects {
-        if let Effect::Notify(Notice::Settled(_, Ok(number))) = effect {
+        if let Effect::Notify(Notification::Settled(_, Ok(number))) = effect {
             number.0 = change(number.0);
         }
     }
@@ -73,25 +79,29 @@ impl Model for Nodes {
         TokenRing::new(Config { me, ring, beat, patience, grace }, &records)
     }
 
-    fn request(&mut self, ticket: Ticket, random: &mut StdRng) -> (&'static str, Value, Request) {
+    fn request(
+        &mut self,
+        request_id: RequestId,
+        random: &mut StdRng,
+    ) -> (&'static str, Value, Request) {
         let is_try = random.random_bool(0.2);
         // Nobody releases the lock, so it ends with its lease.
         let lease = Duration::from_millis(20);
         let lock = Lock { label: String::new(), lease, is_try };
-        ("lock", json!({ "try": is_try }), Request::Lock(ticket, lock))
+        ("lock", json!({ "try": is_try }), Request::Lock(request_id, lock))
     }
 
-    fn outcome(notice: &Notice) -> Option<(Ticket, Outcome)> {
-        let Notice::Settled(ticket, outcome) = notice else { return None };
+    fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
+        let Notification::Settled(request_id, outcome) = notification else { return None };
         let outcome = match outcome {
             Ok(number) => Outcome::Answered(json!({ "fence": number })),
             Err(refusal) => Outcome::Failed(format!("{refusal:?}")),
         };
-        Some((*ticket, outcome))
+        Some((*request_id, outcome))
     }
 
-    fn tell_notice(node: NodeId, notice: &Notice) -> Option<String> {
-        let Notice::Event(Event::Created(number)) = notice else { return None };
+    fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
+        let Notification::Event(Event::Created(number)) = notification else { return None };
         Some(format!("{node} creates the token {number}, because it hears of none"))
     }
 }
@@ -102,8 +112,8 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| {
-            simulate::<Nodes>(seed, Defect::default())
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
+            simulate::<Nodes>(seed, Mutation::default())
         });
     }
 }

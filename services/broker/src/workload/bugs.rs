@@ -1,28 +1,28 @@
-//! The rules of the broker that `ensemble prove broker --flaw NAME` breaks. The queue is the real
+//! The rules of the broker that `ensemble test broker --bug NAME` breaks. The queue is the real
 //! one, and its workers die often.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use prove::{Flaw, Run, converse, cut};
+use fault_test::{InjectedBug, Run, cut, simulate_service};
 use rand::Rng as _;
 
 use super::{answer, line, request};
 use crate::queue::{Caller, Effect, Limits, Queue};
 
-pub(super) static FLAWS: &[Flaw] = &[
-    Flaw {
+pub(super) static BUGS: &[InjectedBug] = &[
+    InjectedBug {
         name: "accept-late-answers",
         about: "The broker takes the answer of a lost connection for that to the next request",
         run: |seed| run(seed, Some(Rule::IgnoreLateAnswers)),
     },
-    Flaw {
+    InjectedBug {
         name: "forget-callers",
         about: "The broker sends each answer to the client that asked last",
         run: |seed| run(seed, Some(Rule::RememberCallers)),
     },
-    Flaw {
+    InjectedBug {
         name: "ignore-length",
         about: "The broker passes on a request before all of it has arrived",
         run: |seed| run(seed, Some(Rule::WaitForWholeRequests)),
@@ -46,7 +46,7 @@ fn run(seed: u64, broken: Option<Rule>) -> Run {
     }
     // The answer of a lost connection, by the worker that connects again.
     let mut late = BTreeMap::<_, Bytes>::new();
-    converse(seed, request, move |random, inputs| {
+    simulate_service(seed, request, move |random, inputs| {
         for (client, input) in (0..).zip(inputs) {
             let caller = if broken == Some(Rule::RememberCallers) { 3 } else { client };
             let is_cut = broken == Some(Rule::WaitForWholeRequests);
@@ -95,6 +95,6 @@ mod tests {
 
     #[test]
     fn judge_finds_every_flaw_and_nothing_else() {
-        prove::assert_finds_only_flaws(&crate::WORKLOAD, |seed| run(seed, None));
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| run(seed, None));
     }
 }
