@@ -5,29 +5,10 @@
 //!
 //! The algorithms are in the packages of the systems, and their common code is in the chassis.
 
-mod child;
-mod clock;
 mod commands;
 mod compose;
-mod control;
-mod dotenv;
-mod embedded;
-mod interpolate;
-mod nearest;
-mod output;
-mod paint;
-mod preflight;
-mod registry;
-mod render;
-mod roles;
-mod runner;
-mod security;
-mod settings;
-mod state;
-mod substitute;
 mod supervisor;
-mod topology;
-mod welcome;
+mod terminal;
 
 use std::io;
 use std::process::ExitCode;

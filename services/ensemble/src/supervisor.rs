@@ -1,6 +1,15 @@
 //! Runs all services of a plan, each with its own runner, and records their state. Other commands
 //! can add, stop and start services through the control port.
 
+pub(crate) mod child;
+pub(crate) mod control;
+pub(crate) mod output;
+pub(crate) mod preflight;
+pub(crate) mod registry;
+pub(crate) mod runner;
+pub(crate) mod state;
+pub(crate) mod summary;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
@@ -18,17 +27,17 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::child::Launch;
-use crate::clock::{rfc3339, short};
-use crate::control::{self, Call, Request, Setting};
-use crate::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
-use crate::paint::{Palette, service_colour};
-use crate::preflight::addresses;
-use crate::runner::{Change, Report, ServiceRunner, Stop};
-use crate::security;
-use crate::state::{Folder, Phase, ServiceState, State};
-use crate::topology::{Plan, Unit};
-use crate::welcome::welcome;
+use self::child::Launch;
+use self::control::{Call, Request, Setting};
+use self::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
+use self::preflight::addresses;
+use self::runner::{Change, Report, ServiceRunner, Stop};
+use self::state::{Folder, Phase, ServiceState, State};
+use self::summary::welcome;
+use crate::compose::secrets;
+use crate::compose::topology::{Plan, Unit};
+use crate::terminal::palette::{Palette, service_colour};
+use crate::terminal::time::{rfc3339, short};
 
 /// The supervisor's own name in the logs.
 pub(crate) const SUPERVISOR_NAME: &str = "ensemble";
@@ -217,7 +226,7 @@ impl Services {
             };
             self.runners.spawn(runner.run());
         }
-        if self.environments.values().any(security::has_secrets) {
+        if self.environments.values().any(secrets::has_secrets) {
             // A service may run commands, which could read the secrets in this process.
             platform::shim::hide_from_children();
         }
@@ -455,7 +464,7 @@ fn waiting(unit: &Unit) -> ServiceState {
         started_unix_ms: None,
         restarts: 0,
         state: Phase::Waiting,
-        notifications: security::notifications(unit),
+        notifications: secrets::notifications(unit),
     }
 }
 

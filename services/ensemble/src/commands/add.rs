@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep};
 
 use super::up::{self, Arguments};
 use super::{Context, detach, logs};
-use crate::control::{self, Request, Setting};
-use crate::preflight;
-use crate::state::{Folder, State};
+use crate::compose::topology::{Selection, Topology, Unit};
+use crate::supervisor::control::{self, Request, Setting};
+use crate::supervisor::preflight;
+use crate::supervisor::state::{Folder, State};
 use crate::supervisor::stop_signals;
-use crate::topology::{Selection, Topology, Unit};
-use crate::welcome::welcome;
+use crate::supervisor::summary::welcome;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new supervisor may take to write its state.

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use super::Context;
 use super::up::Arguments;
-use crate::output::LogFile;
-use crate::state::{Folder, State};
 use crate::supervisor::SUPERVISOR_NAME;
-use crate::welcome::welcome;
+use crate::supervisor::output::LogFile;
+use crate::supervisor::state::{Folder, State};
+use crate::supervisor::summary::welcome;
 
 /// The default of `--timeout` in seconds.
 pub(crate) const DEFAULT_TIMEOUT_S: u64 = 60;

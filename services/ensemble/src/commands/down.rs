@@ -9,8 +9,8 @@ use chassis::platform::{Signal, send_signal};
 use tokio::time::{Instant, sleep};
 
 use super::Context;
-use crate::clock::short;
-use crate::control::{self, Request};
+use crate::supervisor::control::{self, Request};
+use crate::terminal::time::short;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

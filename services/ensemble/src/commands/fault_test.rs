@@ -21,7 +21,7 @@ use fault_test::{FaultKind, TestRun, Workload};
 use self::show::Screen;
 use self::site::{Processes, Volumes};
 use super::Context;
-use crate::state::Folder;
+use crate::supervisor::state::Folder;
 use crate::supervisor::stop_signals;
 
 /// The system, and how to prove it.

@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Context;
-use crate::nearest::suggestion;
-use crate::topology::Selection;
+use crate::compose::topology::Selection;
+use crate::terminal::suggest::suggestion;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -12,11 +12,11 @@ use command::paint;
 use tokio::time::sleep;
 
 use super::Context;
-use crate::nearest::suggestion;
-use crate::paint::{Palette, service_colour};
-use crate::render::{render, timestamp};
-use crate::state::Folder;
 use crate::supervisor::SUPERVISOR_NAME;
+use crate::supervisor::state::Folder;
+use crate::terminal::log_line::{render, timestamp};
+use crate::terminal::palette::{Palette, service_colour};
+use crate::terminal::suggest::suggestion;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DEFAULT_TAIL: &str = "100";

@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::Context;
 use super::health::{Health, check_all};
-use crate::clock::{rfc3339, short};
-use crate::state::{Phase, ServiceState, State};
+use crate::supervisor::state::{Phase, ServiceState, State};
+use crate::terminal::time::{rfc3339, short};
 
 /// List the running services with address and health
 #[derive(Debug, clap::Args)]

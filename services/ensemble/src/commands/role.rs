@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use command::{Table, strip};
 
-use crate::roles;
+use crate::compose::roles;
 
 /// Run one role in this process, or list the roles
 ///

@@ -9,10 +9,10 @@ use chassis::platform::{Signal, send_signal};
 use tokio::time::{Instant, sleep};
 
 use super::{Context, detach};
-use crate::clock::short;
-use crate::control::{self, Request};
-use crate::nearest::suggestion;
-use crate::state::{Folder, Phase, State};
+use crate::supervisor::control::{self, Request};
+use crate::supervisor::state::{Folder, Phase, State};
+use crate::terminal::suggest::suggestion;
+use crate::terminal::time::short;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -1,7 +1,7 @@
 //! `ensemble SYSTEM COMMAND`: runs the commands of the systems.
 
+pub(crate) mod frontend;
 mod shell;
-pub(crate) mod terminal;
 mod words;
 
 use std::io;
@@ -13,7 +13,7 @@ use clap::parser::ValueSource::CommandLine;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, Id, Subcommand};
 use command::Commands;
 
-use self::terminal::{Options, Terminal};
+use self::frontend::{Options, Terminal};
 use super::Context;
 
 /// The name of the additional command of each system.

@@ -8,12 +8,12 @@ use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 
 use super::{Context, add, detach};
-use crate::child::Launch;
-use crate::preflight;
-use crate::registry::Registry;
-use crate::settings::Conflict;
+use crate::compose::settings::Conflict;
+use crate::compose::topology::{Plan, Selection, Topology};
+use crate::supervisor::child::Launch;
+use crate::supervisor::preflight;
+use crate::supervisor::registry::Registry;
 use crate::supervisor::{Supervisor, forward, stop_signals};
-use crate::topology::{Plan, Selection, Topology};
 
 /// How long child processes of a killed supervisor may occupy their ports.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);

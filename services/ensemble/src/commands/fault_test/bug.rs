@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use command::{Colour, VIOLATED, paint};
 use fault_test::{Counterexample, InjectedBug, Workload};
 
-use crate::paint::Palette;
+use crate::terminal::palette::Palette;
 
 pub(super) fn run(
     workload: &Workload,

@@ -9,7 +9,7 @@ use command::{Cell as TableCell, Colour, Table, paint};
 use fault_test::{Options, Progress, TestRun, Workload};
 use tokio::time::Instant;
 
-use crate::clock::short;
+use crate::terminal::time::short;
 
 /// Shows the progress on standard error.
 pub(super) struct Screen {

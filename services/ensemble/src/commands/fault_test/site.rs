@@ -16,16 +16,17 @@ use fault_test::{Cluster, FaultKind, Work};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::child::Launch;
 use crate::commands::Context;
 use crate::commands::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
-use crate::commands::system::terminal::Terminal;
-use crate::control::{self, Request};
-use crate::settings::Conflict;
-use crate::state::{Folder, Phase, State};
+use crate::commands::system::frontend::Terminal;
+use crate::compose::embedded;
+use crate::compose::settings::Conflict;
+use crate::compose::topology::{Selection, Unit};
 use crate::supervisor::Supervisor;
-use crate::topology::{Selection, Unit};
-use crate::{embedded, preflight};
+use crate::supervisor::child::Launch;
+use crate::supervisor::control::{self, Request};
+use crate::supervisor::preflight;
+use crate::supervisor::state::{Folder, Phase, State};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

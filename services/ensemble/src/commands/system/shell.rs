@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use command::Commands;
 
-use super::terminal::{INTERRUPTED, Options, Terminal};
+use super::frontend::{INTERRUPTED, Options, Terminal};
 use super::words::split_line;
 
 /// Runs commands until `exit` or the end of the input. Returns the exit code.

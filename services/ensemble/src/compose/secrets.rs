@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::topology::{MountedPath, Unit};
+use crate::compose::topology::{MountedPath, Unit};
 
 /// Variables and their values.
 type Settings = BTreeMap<String, String>;

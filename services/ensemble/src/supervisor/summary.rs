@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use command::{Colour, Commands, Table, is_of_system, paint};
 
-use crate::clock::short;
-use crate::state::{Folder, ServiceState, State};
+use crate::supervisor::state::{Folder, ServiceState, State};
+use crate::terminal::time::short;
 
 /// Formats the message for healthy services: their addresses, and commands to try next.
 pub(crate) fn welcome(state: &State, took: Duration, folder: &Folder) -> String {

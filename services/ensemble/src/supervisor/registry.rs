@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use chassis::Environment;
 use chassis::platform::{DirBuilderExt as _, is_own, user};
 
-use crate::state::{Folder, State};
+use crate::supervisor::state::{Folder, State};
 
 pub(crate) struct Registry(PathBuf);
 

@@ -17,8 +17,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::state::Folder;
-use crate::topology::Unit;
+use crate::compose::topology::Unit;
+use crate::supervisor::state::Folder;
 
 /// The file with the port and the secret.
 const FILE: &str = "control";

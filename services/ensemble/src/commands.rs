@@ -22,10 +22,10 @@ use chassis::Environment;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use crate::paint::Palette;
-use crate::registry::Registry;
-use crate::state::Folder;
-use crate::topology::{Topology, state_folder};
+use crate::compose::topology::{Topology, state_folder};
+use crate::supervisor::registry::Registry;
+use crate::supervisor::state::Folder;
+use crate::terminal::palette::Palette;
 
 /// Classic distributed systems as real services, on this machine.
 ///

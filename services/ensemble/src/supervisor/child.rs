@@ -12,8 +12,8 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::output::{Sink, Stream, copy_lines};
-use crate::topology::Unit;
+use crate::compose::topology::Unit;
+use crate::supervisor::output::{Sink, Stream, copy_lines};
 
 /// Limits the time to read remaining output, because grandchildren may keep the pipes open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);

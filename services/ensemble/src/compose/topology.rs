@@ -12,15 +12,15 @@ use chassis::platform::DirBuilderExt as _;
 use chassis::{Environment, Role};
 use serde::{Deserialize, Serialize};
 
-use crate::compose::{Compose, Condition, Restart, Service};
-use crate::dotenv;
-use crate::embedded;
-use crate::interpolate::Use;
-use crate::nearest::suggestion;
-use crate::roles;
-use crate::settings::UserSettings;
-use crate::state::NAME as STATE_FOLDER;
-use crate::substitute::{LOOPBACK, to_addresses, to_source, to_tls};
+use crate::compose::dotenv;
+use crate::compose::embedded;
+use crate::compose::file::{Compose, Condition, Restart, Service};
+use crate::compose::interpolate::Use;
+use crate::compose::roles;
+use crate::compose::settings::UserSettings;
+use crate::compose::substitute::{LOOPBACK, to_addresses, to_source, to_tls};
+use crate::supervisor::state::NAME as STATE_FOLDER;
+use crate::terminal::suggest::suggestion;
 
 /// Searched for in the current folder and its parents.
 const FILE: &str = "compose.yaml";
@@ -355,7 +355,7 @@ impl Topology {
         let role = roles::find(role)?;
         let mounts = self.mounts(service);
         let mut environment = self.environment(name, service, &mounts, selection, caller);
-        crate::security::remove_generated_tokens(&mut environment, &mounts);
+        crate::compose::secrets::remove_generated_tokens(&mut environment, &mounts);
         let variables = environment.clone().into_iter().collect();
         let address = role.check(&variables)?;
         let after =
@@ -485,5 +485,4 @@ fn names(list: &str) -> Vec<String> {
 }
 
 #[cfg(test)]
-#[path = "topology_tests.rs"]
 mod tests;

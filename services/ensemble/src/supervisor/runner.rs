@@ -12,11 +12,11 @@ use chassis::platform::exit_signal;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::child::{Launch, Running};
-use crate::compose::{Condition, Restart};
-use crate::output::Sink;
-use crate::state::Phase;
-use crate::topology::Unit;
+use crate::compose::file::{Condition, Restart};
+use crate::compose::topology::Unit;
+use crate::supervisor::child::{Launch, Running};
+use crate::supervisor::output::Sink;
+use crate::supervisor::state::Phase;
 
 /// The delay before the first restart. It doubles with each further one.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use chassis::platform::{PortOwner, RESERVED_PORTS, add_address_command};
 use tokio::time::{Instant, sleep};
 
-use crate::topology::{MountedPath, Plan, Unit};
+use crate::compose::topology::{MountedPath, Plan, Unit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer because it reads large tables in `/proc`.

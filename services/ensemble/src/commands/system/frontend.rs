@@ -20,9 +20,9 @@ use command::{
 use tokio_stream::StreamExt as _;
 
 use super::Context;
-use crate::paint::Palette;
-use crate::state::State;
-use crate::topology::Selection;
+use crate::compose::topology::Selection;
+use crate::supervisor::state::State;
+use crate::terminal::palette::Palette;
 
 /// The deadline of a request, unless the user sets another.
 const DEADLINE: Duration = Duration::from_secs(5);

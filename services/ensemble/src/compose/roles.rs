@@ -3,7 +3,7 @@
 use anyhow::{Result, anyhow};
 use chassis::Role;
 
-use crate::nearest::suggestion;
+use crate::terminal::suggest::suggestion;
 
 /// The role that keeps the network namespace of a host. It is not needed on loopback.
 pub(crate) const HOST: &str = "host";

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, bail};
 use chassis::{CommonSettings, Role, Settings as _};
 
-use crate::nearest::nearest;
-use crate::topology::Unit;
+use crate::compose::topology::Unit;
+use crate::terminal::suggest::nearest;
 
 /// Settings that the supervisor decides, and what to do instead.
 const RESERVED: [(&str, &str); 2] = [

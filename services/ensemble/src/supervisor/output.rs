@@ -16,8 +16,8 @@ use anyhow::{Context, Result};
 use command::{Colour, paint};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt as _, BufReader};
 
-use crate::paint::Palette;
-use crate::render::{error_text, render};
+use crate::terminal::log_line::{error_text, render};
+use crate::terminal::palette::Palette;
 
 /// Larger logs are rotated to `.1`.
 const FILE_LIMIT: u64 = 16 << 20;

@@ -7,8 +7,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 const COMPOSE: &[(&str, &str)] = &[
-    ("compose.yaml", include_str!("../../../compose.yaml")),
-    (".env", include_str!("../../../.env")),
+    ("compose.yaml", include_str!("../../../../compose.yaml")),
+    (".env", include_str!("../../../../.env")),
 ];
 
 /// Returns the compose file and all files that it reads or mounts, with their paths in the

@@ -1,7 +1,7 @@
 //! Tests of the plans for the repository's compose file and for invalid files.
 
 use super::*;
-use crate::settings::Conflict;
+use crate::compose::settings::Conflict;
 
 fn environment(pairs: &[(&str, &str)]) -> Environment {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
