@@ -1,9 +1,7 @@
 //! The command line, with one file per command.
 
-mod add;
 mod certs;
 mod completions;
-mod detach;
 mod down;
 mod fault_test;
 mod health;
@@ -22,9 +20,9 @@ use chassis::Environment;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use crate::compose::topology::{Topology, state_folder};
+use crate::compose::topology::{Topology, state_directory};
 use crate::supervisor::registry::Registry;
-use crate::supervisor::state::Folder;
+use crate::supervisor::state::StateDirectory;
 use crate::terminal::palette::Palette;
 
 /// Classic distributed systems as real services, on this machine.
@@ -34,7 +32,7 @@ use crate::terminal::palette::Palette;
 #[derive(Debug, Parser)]
 #[command(name = "ensemble", version, propagate_version = true, after_help = EXAMPLES)]
 pub(crate) struct Cli {
-    /// The compose file [default: compose.yaml here or in a folder above]
+    /// The compose file [default: compose.yaml here or in a directory above]
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     /// `up --detach` starts itself again with this.
@@ -53,13 +51,13 @@ const EXAMPLES: &str = "Examples:
   ensemble kill raft-1         see how the other nodes continue
   ensemble down                stop everything";
 
-const PROVE_EXAMPLES: &str = "Examples:
+const TEST_EXAMPLES: &str = "Examples:
   ensemble test raft                          with all faults for 30 seconds
   ensemble test raft --for 5m --faults kill   kill nodes for five minutes
-  ensemble test raft --bug forget-vote       why a rule of the algorithm is there
-  ensemble test raft --help                   all options, and all flaws
+  ensemble test raft --bug forget-vote        show what a bug in the algorithm breaks
+  ensemble test raft --help                   all options, and all bugs to inject
 
-Exit codes: 0 all guarantees hold; 1 failed; 2 wrong usage; 3 a guarantee is violated";
+Exit codes: 0 no check failed; 1 the test could not run; 2 wrong usage; 3 a check failed";
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -86,12 +84,12 @@ enum Command {
   ensemble kill raft-1 raft-2")]
     Kill(services::Arguments),
     Health(health::Arguments),
-    /// Break a system on purpose, and judge whether it keeps its word
+    /// Run a fault test: inject faults into a system, and check its guarantees
     ///
     /// Starts the system on free ports and calls it with several clients while it injects faults.
-    /// Then all faults end, and the system has to serve again. Its guarantees are judged on every
-    /// call and answer. Writes a report with a time line.
-    #[command(after_help = PROVE_EXAMPLES)]
+    /// Then all faults end, and the system has to recover. Checks its guarantees on the history of
+    /// all requests and responses, and writes a report with a timeline.
+    #[command(after_help = TEST_EXAMPLES)]
     Test(fault_test::Arguments),
     Certs(certs::Arguments),
     Role(role::Arguments),
@@ -112,20 +110,20 @@ impl Context {
         Topology::load(self.file.as_deref(), &self.environment)
     }
 
-    /// Returns the state folder. The compose file may be invalid.
-    pub(crate) fn folder(&self) -> Result<Folder> {
-        Ok(Folder::at(&state_folder(self.file.as_deref())?))
+    /// Returns the state directory. The compose file may be invalid.
+    pub(crate) fn directory(&self) -> Result<StateDirectory> {
+        Ok(StateDirectory::at(&state_directory(self.file.as_deref())?))
     }
 
-    /// Describes running topologies of this user in other folders, and how to stop them.
+    /// Describes running topologies of this user in other directories, and how to stop them.
     pub(crate) fn running_elsewhere(&self) -> Option<String> {
         let running = Registry::of(&self.environment).running();
-        let described = running.iter().map(|(folder, state)| {
-            let folder = folder.parent().unwrap_or(folder);
-            let (profiles, file) = (state.profiles.join(", "), folder.join("compose.yaml"));
+        let described = running.iter().map(|(directory, state)| {
+            let directory = directory.parent().unwrap_or(directory);
+            let (profiles, file) = (state.profiles.join(", "), directory.join("compose.yaml"));
             format!(
                 "a topology ({profiles}) is running in {}; stop it with `ensemble --file {} down`",
-                folder.display(),
+                directory.display(),
                 file.display()
             )
         });

@@ -27,15 +27,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::child::Launch;
+use self::child::Launcher;
 use self::control::{Call, Request, Setting};
 use self::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
 use self::preflight::addresses;
-use self::runner::{Change, Report, ServiceRunner, Stop};
-use self::state::{Folder, Phase, ServiceState, State};
-use self::summary::welcome;
-use crate::compose::secrets;
-use crate::compose::topology::{Plan, Unit};
+use self::runner::{Change, Report, ServiceRunner, StopMode};
+use self::state::{Phase, ServiceState, State, StateDirectory};
+use self::summary::summary;
+use crate::compose::plan::{Plan, Unit};
+use crate::compose::security;
 use crate::terminal::palette::{Palette, service_colour};
 use crate::terminal::time::{rfc3339, short};
 
@@ -48,10 +48,10 @@ const REPORT_LIMIT: usize = 64;
 pub(crate) struct Supervisor {
     pub(crate) plan: Plan,
     pub(crate) host: Option<u32>,
-    pub(crate) folder: Folder,
+    pub(crate) directory: StateDirectory,
     /// Held until all children have ended.
     pub(crate) lock: File,
-    pub(crate) launch: Launch,
+    pub(crate) launcher: Launcher,
     pub(crate) client_certs: Option<PathBuf>,
     pub(crate) palette: Palette,
     /// Whether to write only to the log files.
@@ -64,7 +64,7 @@ impl Supervisor {
     /// kills them.
     pub(crate) async fn run(self, mut stops: mpsc::Receiver<()>) -> Result<ExitCode> {
         platform::end_children_with_this_process();
-        let calls = control::listen(&self.folder);
+        let calls = control::listen(&self.directory);
         let screen = (!self.background).then(|| Screen::start(self.palette));
         let handle = || screen.as_ref().map(Screen::handle);
         let (reporter, mut reports) = mpsc::channel(REPORT_LIMIT);
@@ -123,7 +123,7 @@ fn reserve(unit: &Unit) -> Vec<TcpSocket> {
 }
 
 struct Services {
-    folder: Folder,
+    directory: StateDirectory,
     state: State,
     /// The phase of each service, which its dependants watch.
     phases: Vec<watch::Sender<Phase>>,
@@ -131,19 +131,19 @@ struct Services {
     environments: BTreeMap<String, BTreeMap<String, String>>,
     /// The ports of all services.
     reserved: Vec<TcpSocket>,
-    stops: Vec<watch::Sender<Stop>>,
+    stops: Vec<watch::Sender<StopMode>>,
     /// The runners of active services.
     runners: JoinSet<ServiceRunner>,
     /// The runners of ended services.
     ended: Vec<ServiceRunner>,
     reporter: mpsc::Sender<Report>,
-    launch: Launch,
+    launcher: Launcher,
     sink: Arc<Sink>,
     screen: Option<ScreenHandle>,
     started: Instant,
     /// Whether all services have been healthy.
-    welcomed: bool,
-    stopping: Stop,
+    is_summary_shown: bool,
+    stopping: StopMode,
 }
 
 impl Services {
@@ -152,12 +152,12 @@ impl Services {
         screen: Option<ScreenHandle>,
         reporter: mpsc::Sender<Report>,
     ) -> Result<Self> {
-        let Supervisor { plan, folder, .. } = supervisor;
+        let Supervisor { plan, directory, .. } = supervisor;
         let width = width(&plan.units);
-        let log = LogFile::open(folder.log(SUPERVISOR_NAME))?;
+        let log = LogFile::open(directory.log(SUPERVISOR_NAME))?;
         let sink = Sink::new(log, screen.clone(), SUPERVISOR_NAME, width, Colour::BrightBlack);
         Ok(Self {
-            folder: folder.clone(),
+            directory: directory.clone(),
             state: State {
                 pid: std::process::id(),
                 started_unix_ms: now(),
@@ -172,13 +172,13 @@ impl Services {
             runners: JoinSet::new(),
             ended: Vec::new(),
             reporter,
-            launch: supervisor.launch.clone(),
+            launcher: supervisor.launcher.clone(),
             sink: Arc::new(sink),
             screen,
             started: supervisor.started,
-            welcomed: false,
+            is_summary_shown: false,
             reserved: Vec::new(),
-            stopping: Stop::No,
+            stopping: StopMode::No,
         })
     }
 
@@ -203,14 +203,14 @@ impl Services {
             }
             self.environments.insert(unit.service.clone(), unit.environment.clone());
             self.reserved.extend(reserve(&unit));
-            let log = LogFile::open(self.folder.log(&unit.service))?;
+            let log = LogFile::open(self.directory.log(&unit.service))?;
             let colour = service_colour(position);
             let sink = Sink::new(log, screen.clone(), &unit.service, width, colour);
             let after = unit.after.iter().filter_map(|(name, condition)| {
                 Some((self.phases[self.position(name)?].subscribe(), *condition))
             });
             let after = after.collect();
-            let (stop, asked) = watch::channel(Stop::No);
+            let (stop, stop_requests) = watch::channel(StopMode::No);
             self.state.services.push(waiting(&unit));
             self.phases.push(watch::Sender::new(Phase::Waiting));
             self.stops.push(stop);
@@ -218,22 +218,22 @@ impl Services {
                 position,
                 unit,
                 sink: Arc::new(sink),
-                launch: self.launch.clone(),
+                launcher: self.launcher.clone(),
                 client_certs: self.state.client_certs.clone(),
-                stop: asked,
+                stop: stop_requests,
                 reports: self.reporter.clone(),
                 after,
             };
             self.runners.spawn(runner.run());
         }
-        if self.environments.values().any(secrets::has_secrets) {
+        if self.environments.values().any(security::has_secrets) {
             // A service may run commands, which could read the secrets in this process.
             platform::shim::hide_from_children();
         }
         let new = profiles.into_iter().filter(|name| !self.state.profiles.contains(name));
         let new: Vec<_> = new.collect();
         self.state.profiles.extend(new);
-        self.folder.write(&self.state)
+        self.directory.write(&self.state)
     }
 
     fn position(&self, name: &str) -> Option<usize> {
@@ -245,7 +245,7 @@ impl Services {
         let ended = self.ended.iter().position(|runner| runner.position == position);
         if let Some(runner) = ended.map(|index| self.ended.swap_remove(index)) {
             self.set_phase(position, Phase::Waiting);
-            self.stops[position].send_replace(Stop::No);
+            self.stops[position].send_replace(StopMode::No);
             self.runners.spawn(runner.run());
         }
     }
@@ -255,7 +255,7 @@ impl Services {
         if self.ended.iter().any(|runner| runner.position == position) {
             self.set_phase(position, Phase::Stopped);
         }
-        self.stops[position].send_replace(Stop::Gently);
+        self.stops[position].send_replace(StopMode::Graceful);
     }
 
     fn set_phase(&mut self, position: usize, phase: Phase) {
@@ -263,7 +263,7 @@ impl Services {
         self.phases[position].send_replace(phase);
     }
 
-    fn expect(&self, settings: &[Setting]) -> Result<()> {
+    fn check_settings(&self, settings: &[Setting]) -> Result<()> {
         let differs = |Setting { service, name, value }: &&Setting| {
             self.environments.get(service).and_then(|all| all.get(name)) != Some(value)
         };
@@ -278,15 +278,15 @@ impl Services {
     }
 
     fn execute(&mut self, request: Request) -> Result<()> {
-        ensure!(self.stopping == Stop::No, "all services are stopping");
+        ensure!(self.stopping == StopMode::No, "all services are stopping");
         let (verb, names, action): (_, _, fn(&mut Self, usize)) = match request {
             Request::Add { profiles, units } => {
                 self.log("INFO", format!("adding {}", profiles.join(", ")));
-                (self.started, self.welcomed) = (Instant::now(), false);
+                (self.started, self.is_summary_shown) = (Instant::now(), false);
                 // The other command shows their logs.
                 return self.add(profiles, units, None);
             }
-            Request::Expect(settings) => return self.expect(&settings),
+            Request::CheckSettings(settings) => return self.check_settings(&settings),
             Request::Start(names) => ("starting", names, Self::start),
             Request::Stop(names) => ("stopping", names, Self::stop),
             Request::Down => {
@@ -299,7 +299,7 @@ impl Services {
             let position = self.position(name).with_context(|| format!("there is no {name}"))?;
             action(self, position);
         }
-        self.folder.write(&self.state)
+        self.directory.write(&self.state)
     }
 
     /// Handles reports and requests until all services have ended.
@@ -321,10 +321,10 @@ impl Services {
                     self.ended.push(runner.context("a service runner failed")?);
                 }
                 Some(()) = stops.recv() => self.request_stop(),
-                Some((request, answer)) = calls.recv() => {
+                Some((request, responder)) = calls.recv() => {
                     let done = self.execute(request).map_err(|error| format!("{error:#}"));
                     // The other command may have been interrupted.
-                    let _ = answer.send(done);
+                    let _ = responder.send(done);
                 }
                 () = &mut health_timeout, if waiting_for_health => {
                     waiting_for_health = false;
@@ -339,16 +339,16 @@ impl Services {
     /// continues to run so that the service can be started again.
     fn is_over(&self) -> bool {
         let stopped = self.state.services.iter().any(|service| service.state == Phase::Stopped);
-        self.runners.is_empty() && (self.stopping != Stop::No || !stopped)
+        self.runners.is_empty() && (self.stopping != StopMode::No || !stopped)
     }
 
     /// Stops all services. The second call kills them.
     fn request_stop(&mut self) {
-        if self.stopping == Stop::No {
-            self.stopping = Stop::Gently;
+        if self.stopping == StopMode::No {
+            self.stopping = StopMode::Graceful;
             self.log("INFO", "stopping all services; press Ctrl-C again to kill them".to_owned());
         } else {
-            self.stopping = Stop::Immediately;
+            self.stopping = StopMode::Kill;
             self.log("WARN", "killing all services".to_owned());
         }
         for stop in &self.stops {
@@ -359,7 +359,7 @@ impl Services {
     fn handle_report(&mut self, Report { position, change }: Report) {
         let service = &mut self.state.services[position];
         let name = service.service.clone();
-        let notification = match change {
+        let log_line = match change {
             Change::Started { pid } => {
                 service.state = Phase::Starting;
                 service.pid = Some(pid);
@@ -367,7 +367,7 @@ impl Services {
                 None
             }
             Change::Healthy => {
-                let again = self.welcomed || service.restarts > 0;
+                let again = self.is_summary_shown || service.restarts > 0;
                 service.state = Phase::Healthy;
                 again.then(|| ("INFO", format!("{name} is healthy again")))
             }
@@ -375,19 +375,22 @@ impl Services {
                 service.state = Phase::Unhealthy;
                 Some(("WARN", format!("{name} is not healthy: {reason}")))
             }
-            Change::Ended { reason, success, again_in } => {
+            Change::Ended { reason, success, restart_delay } => {
                 (service.pid, service.started_unix_ms) = (None, None);
-                match again_in {
-                    Some(pause) => {
+                match restart_delay {
+                    Some(delay) => {
                         service.state = Phase::Restarting;
                         service.restarts += 1;
-                        let pause = short(pause);
-                        Some(("WARN", format!("{name} {reason}; restarting in {pause}")))
+                        let delay = short(delay);
+                        Some(("WARN", format!("{name} {reason}; restarting in {delay}")))
                     }
                     None => {
                         service.state = if success { Phase::Finished } else { Phase::Failed };
                         let level = if success { "INFO" } else { "ERROR" };
-                        Some((level, format!("{name} {reason}; its restart policy ends here")))
+                        Some((
+                            level,
+                            format!("{name} {reason}; its restart policy does not restart it"),
+                        ))
                     }
                 }
             }
@@ -398,29 +401,29 @@ impl Services {
             }
         };
         self.phases[position].send_replace(service.state);
-        if let Some((level, message)) = notification {
+        if let Some((level, message)) = log_line {
             self.log(level, message);
         }
-        if let Err(error) = self.folder.write(&self.state) {
+        if let Err(error) = self.directory.write(&self.state) {
             self.log("ERROR", format!("{error:#}"));
         }
-        self.show_welcome_when_healthy();
+        self.show_summary_when_healthy();
     }
 
-    fn show_welcome_when_healthy(&mut self) {
-        if self.welcomed || self.stopping != Stop::No || !self.state.all_healthy() {
+    fn show_summary_when_healthy(&mut self) {
+        if self.is_summary_shown || self.stopping != StopMode::No || !self.state.all_healthy() {
             return;
         }
-        self.welcomed = true;
+        self.is_summary_shown = true;
         let took = self.started.elapsed();
         self.log("INFO", format!("all services are healthy after {}", short(took)));
         if let Some(screen) = &self.screen {
-            screen.show(welcome(&self.state, took, &self.folder));
+            screen.show(summary(&self.state, took, &self.directory));
         }
     }
 
     fn report_unhealthy(&self) {
-        if !self.welcomed && self.stopping == Stop::No {
+        if !self.is_summary_shown && self.stopping == StopMode::No {
             let (waited, list) = (short(HEALTH_TIMEOUT), self.state.unhealthy());
             self.log("WARN", format!("not healthy after {waited}: {list}"));
         }
@@ -438,9 +441,9 @@ impl Services {
 
     /// Reports the final result after all runners have ended.
     fn finish(&self) -> Result<ExitCode> {
-        control::close(&self.folder);
-        self.folder.forget();
-        if self.stopping != Stop::No {
+        control::close(&self.directory);
+        self.directory.remove_state();
+        if self.stopping != StopMode::No {
             self.log("INFO", "all services have stopped".to_owned());
             return Ok(ExitCode::SUCCESS);
         }
@@ -464,7 +467,7 @@ fn waiting(unit: &Unit) -> ServiceState {
         started_unix_ms: None,
         restarts: 0,
         state: Phase::Waiting,
-        notifications: secrets::notifications(unit),
+        warnings: security::warnings(unit),
     }
 }
 

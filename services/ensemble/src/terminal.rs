@@ -1,5 +1,7 @@
-//! Formats output for a terminal: colours, times, log lines and suggestions for misspelled names.
+//! Input and output in a terminal: line editing, colours, times, log lines, and suggestions for
+//! misspelled names.
 
+pub(crate) mod line_reader;
 pub(crate) mod log_line;
 pub(crate) mod palette;
 pub(crate) mod suggest;

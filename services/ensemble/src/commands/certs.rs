@@ -17,7 +17,7 @@ use rustls_pki_types::pem::PemObject;
 
 use super::Context;
 
-pub(crate) const FOLDER: &str = "certs";
+pub(crate) const DIRECTORY: &str = "certs";
 /// The name of the certificate for clients.
 pub(crate) const CLIENT: &str = "client";
 
@@ -30,8 +30,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Create a certificate authority, and a certificate for every service of compose.yaml
 ///
-/// Writes ca.crt and ca.key, and a folder with tls.crt, tls.key and ca.crt for every service and
-/// for clients (`client`). ENSEMBLE_TLS_DIR names such a folder. An existing authority is used
+/// Writes ca.crt and ca.key, and a directory with tls.crt, tls.key and ca.crt for every service and
+/// for clients (`client`). ENSEMBLE_TLS_DIR names such a directory. An existing authority is used
 /// again.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -42,8 +42,8 @@ pub(crate) struct Arguments {
     /// More names and addresses for the certificates
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
-    /// The folder to write to [default: `certs` beside compose.yaml]
-    #[arg(long, value_name = "FOLDER")]
+    /// The directory to write to [default: `certs` beside compose.yaml]
+    #[arg(long, value_name = "DIRECTORY")]
     out: Option<PathBuf>,
     /// How many days the certificates are valid
     #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u64).range(1..=3650))]
@@ -55,13 +55,13 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let topology = context.topology()?;
-    let out = arguments.out.clone().unwrap_or_else(|| topology.home.join(FOLDER));
+    let out = arguments.out.clone().unwrap_or_else(|| topology.home.join(DIRECTORY));
     let existed = out.join("ca.crt").exists() && !arguments.force;
     let existing = existed.then(|| Authority::read(&out)).transpose()?;
     let mut services: Vec<&str> = topology.role_services().collect();
     services.push(CLIENT);
     if !arguments.force {
-        refuse_to_replace(&out, &services, existing.as_ref())?;
+        check_replaceable(&out, &services, existing.as_ref())?;
     }
     let authority = existing.map_or_else(|| Authority::make(&out), Ok)?;
     for service in &services {
@@ -74,25 +74,26 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
         leaf.with_context(|| format!("certificate of {service}"))?;
     }
     let (count, days, out) = (services.len(), arguments.days, out.display());
-    let whose = if existed { "the existing authority" } else { "a new authority" };
+    let signer = if existed { "the existing authority" } else { "a new authority" };
     let mut screen = io::stdout();
-    writeln!(screen, "{count} certificates for {days} days, signed by {whose}, in {out}")?;
+    writeln!(screen, "{count} certificates for {days} days, signed by {signer}, in {out}")?;
     writeln!(screen, "use them with `ensemble up --certs {out}`, and keep {out}/ca.key private")?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Fails if a key or a certificate that is not from this authority would be replaced.
-fn refuse_to_replace(out: &Path, services: &[&str], authority: Option<&Authority>) -> Result<()> {
-    let is_ours = |folder: &PathBuf| {
-        let issuer = fs::read_to_string(folder.join("ca.crt"));
+fn check_replaceable(out: &Path, services: &[&str], authority: Option<&Authority>) -> Result<()> {
+    let is_ours = |directory: &PathBuf| {
+        let issuer = fs::read_to_string(directory.join("ca.crt"));
         authority.is_some_and(|authority| issuer.is_ok_and(|pem| pem == authority.pem))
     };
-    let folders = services.iter().map(|service| out.join(service)).filter(|it| !is_ours(it));
-    let files = folders.flat_map(|it| ["ca.crt", "tls.key", "tls.crt"].map(|name| it.join(name)));
+    let directories = services.iter().map(|service| out.join(service)).filter(|it| !is_ours(it));
+    let files =
+        directories.flat_map(|it| ["ca.crt", "tls.key", "tls.crt"].map(|name| it.join(name)));
     let mut files = files.chain(authority.is_none().then(|| out.join("ca.key")));
     match files.find(|file| fs::symlink_metadata(file).is_ok()) {
         Some(file) => bail!(
-            "{} exists, and belongs to another authority: choose another folder with --out, or \
+            "{} exists, and belongs to another authority: choose another directory with --out, or \
              replace it with --force",
             file.display()
         ),
@@ -112,7 +113,7 @@ impl Authority {
         let mut params = authority_params()?;
         set_validity(&mut params, AUTHORITY_DAYS);
         let pem = params.self_signed(&key)?.pem();
-        make_folder(out)?;
+        make_directory(out)?;
         write(&out.join("ca.key"), &key.serialize_pem(), PRIVATE)?;
         write(&out.join("ca.crt"), &pem, PUBLIC)?;
         Ok(Self { pem, issuer: Issuer::new(params, key) })
@@ -128,19 +129,20 @@ impl Authority {
         let der = CertificateDer::from_pem_slice(pem.as_bytes())
             .with_context(|| format!("{}/ca.crt", out.display()))?;
         // The name must match because certificates contain the name of their issuer.
-        let remedy = "choose another folder with --out, or replace it with --force";
-        let holds = |part: &[u8]| der.windows(part.len()).any(|window| window == part);
+        let remedy = "choose another directory with --out, or replace it with --force";
+        let contains = |part: &[u8]| der.windows(part.len()).any(|window| window == part);
         let file = out.join("ca.crt");
         let file = file.display();
-        ensure!(holds(AUTHORITY.as_bytes()), "{file} was not created by ensemble: {remedy}");
-        ensure!(holds(key.public_key_raw()), "ca.key does not belong to {file}: {remedy}");
+        ensure!(contains(AUTHORITY.as_bytes()), "{file} was not created by ensemble: {remedy}");
+        ensure!(contains(key.public_key_raw()), "ca.key does not belong to {file}: {remedy}");
         Ok(Self { pem, issuer: Issuer::new(authority_params()?, key) })
     }
 
-    fn leaf(&self, folder: &Path, names: Vec<String>, days: u64) -> Result<()> {
+    fn leaf(&self, directory: &Path, names: Vec<String>, days: u64) -> Result<()> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(names)?;
-        let name = folder.file_name().map_or_else(String::new, |name| name.display().to_string());
+        let name =
+            directory.file_name().map_or_else(String::new, |name| name.display().to_string());
         params.distinguished_name = distinguished_name(&name);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // Services are both servers and clients of each other.
@@ -149,10 +151,10 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, days);
         let pem = params.signed_by(&key, &self.issuer)?.pem();
-        make_folder(folder)?;
-        write(&folder.join("ca.crt"), &self.pem, PUBLIC)?;
-        write(&folder.join("tls.key"), &key.serialize_pem(), PRIVATE)?;
-        write(&folder.join("tls.crt"), &pem, PUBLIC)
+        make_directory(directory)?;
+        write(&directory.join("ca.crt"), &self.pem, PUBLIC)?;
+        write(&directory.join("tls.key"), &key.serialize_pem(), PRIVATE)?;
+        write(&directory.join("tls.crt"), &pem, PUBLIC)
     }
 }
 
@@ -176,12 +178,12 @@ fn set_validity(params: &mut CertificateParams, days: u64) {
     params.not_after = (now + DAY * u32::try_from(days).unwrap_or(u32::MAX)).into();
 }
 
-fn make_folder(path: &Path) -> Result<()> {
+fn make_directory(path: &Path) -> Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o755)
         .create(path)
-        .with_context(|| format!("cannot make the folder {}", path.display()))
+        .with_context(|| format!("cannot make the directory {}", path.display()))
 }
 
 /// Everyone may read it.
@@ -209,15 +211,15 @@ mod tests {
 
     #[test]
     fn existing_authority_is_reused() {
-        let out = tempfile::tempdir().expect("a folder");
+        let out = tempfile::tempdir().expect("a directory");
         let authority = Authority::make(out.path()).expect("made");
         let again = Authority::read(out.path()).expect("read");
         assert_eq!(authority.pem, again.pem);
-        let folder = out.path().join("a");
-        again.leaf(&folder, vec!["a".to_owned(), "127.0.0.1".to_owned()], 1).expect("a leaf");
-        assert_eq!(fs::read_to_string(folder.join("ca.crt")).expect("there"), authority.pem);
+        let directory = out.path().join("a");
+        again.leaf(&directory, vec!["a".to_owned(), "127.0.0.1".to_owned()], 1).expect("a leaf");
+        assert_eq!(fs::read_to_string(directory.join("ca.crt")).expect("there"), authority.pem);
         let mode = |name: &str| {
-            let metadata = fs::metadata(folder.join(name)).expect("there");
+            let metadata = fs::metadata(directory.join(name)).expect("there");
             metadata.permissions().mode() & 0o777
         };
         assert_eq!((mode("tls.key"), mode("tls.crt")), (0o600, 0o644));
@@ -226,7 +228,7 @@ mod tests {
     #[test]
     fn key_of_another_authority_is_rejected() {
         let (one, other) = (tempfile::tempdir(), tempfile::tempdir());
-        let (one, other) = (one.expect("a folder"), other.expect("a folder"));
+        let (one, other) = (one.expect("a directory"), other.expect("a directory"));
         Authority::make(one.path()).expect("made");
         Authority::make(other.path()).expect("made");
         fs::copy(other.path().join("ca.key"), one.path().join("ca.key")).expect("copied");
@@ -236,10 +238,10 @@ mod tests {
 
     #[test]
     fn foreign_authority_is_rejected() {
-        let out = tempfile::tempdir().expect("a folder");
+        let out = tempfile::tempdir().expect("a directory");
         let key = KeyPair::generate().expect("a key");
-        let stranger = CertificateParams::new(["x".to_owned()]).expect("well formed");
-        let pem = stranger.self_signed(&key).expect("signed").pem();
+        let foreign = CertificateParams::new(["x".to_owned()]).expect("well formed");
+        let pem = foreign.self_signed(&key).expect("signed").pem();
         fs::write(out.path().join("ca.crt"), pem).expect("written");
         fs::write(out.path().join("ca.key"), key.serialize_pem()).expect("written");
         let error = Authority::read(out.path()).err().expect("refused").to_string();

@@ -26,10 +26,10 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let folder = context.folder()?;
+    let directory = context.directory()?;
     let mut out = io::stdout();
     // Only a running process holds the lock.
-    let Some(pid) = folder.holder()? else {
+    let Some(pid) = directory.holder()? else {
         if let Some(elsewhere) = context.running_elsewhere() {
             bail!("nothing is running here; {elsewhere}");
         }
@@ -37,7 +37,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         return Ok(ExitCode::SUCCESS);
     };
     let started = Instant::now();
-    if control::send(&folder, &Request::Down).await.is_err() {
+    if control::send(&directory, &Request::Down).await.is_err() {
         // It is just starting, it is another version, or it has just ended.
         if let Err(error) = send_signal(pid, Signal::Terminate)
             && error.kind() == io::ErrorKind::PermissionDenied
@@ -47,7 +47,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
             );
         }
     }
-    while folder.holder()? == Some(pid) {
+    while directory.holder()? == Some(pid) {
         if started.elapsed() >= Duration::from_secs(arguments.timeout) {
             bail!(
                 "process {pid} has not stopped after {} s; kill it, and its services end too",

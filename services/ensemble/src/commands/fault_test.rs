@@ -21,7 +21,7 @@ use fault_test::{FaultKind, TestRun, Workload};
 use self::show::Screen;
 use self::site::{Processes, Volumes};
 use super::Context;
-use crate::supervisor::state::Folder;
+use crate::supervisor::state::StateDirectory;
 use crate::supervisor::stop_signals;
 
 /// The system, and how to prove it.
@@ -58,8 +58,8 @@ struct Options {
     /// Use the topology that is running, in containers too, which need ENSEMBLE_FAULTS=on
     #[arg(long)]
     running: bool,
-    /// The folder for the report and the history [default: .ensemble/prove/SYSTEM]
-    #[arg(long, value_name = "FOLDER")]
+    /// The directory for the report and the history [default: .ensemble/prove/SYSTEM]
+    #[arg(long, value_name = "DIRECTORY")]
     output: Option<PathBuf>,
     /// Break a rule of the algorithm, in the simulator, and tell what comes of it
     #[arg(long, value_name = "NAME", conflicts_with_all =
@@ -134,8 +134,10 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     }
     let signals = stop_signals()?;
     let chosen = options.output.as_deref().map(absolute).transpose()?;
-    // The processes run in a state folder, because nothing outside of one may be deleted.
-    let state = chosen.as_deref().map_or_else(|| context.folder(), |it| Ok(Folder::within(it)))?;
+    // The processes run in a state directory, because nothing outside of one may be deleted.
+    let state = chosen
+        .as_deref()
+        .map_or_else(|| context.directory(), |it| Ok(StateDirectory::within(it)))?;
     let own = state.path().join("test").join(workload.system);
     let output = chosen.unwrap_or_else(|| own.clone());
     let (report, history) = (output.join("report.html"), output.join("history.jsonl"));

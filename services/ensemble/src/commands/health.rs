@@ -30,8 +30,8 @@ pub(crate) struct Arguments {
     /// Names of services, or addresses as HOST:PORT [default: all running services]
     #[arg(value_name = "SERVICE|ADDRESS")]
     targets: Vec<String>,
-    /// Use mutual TLS with the tls.crt, tls.key and ca.crt in this folder
-    #[arg(long, value_name = "FOLDER")]
+    /// Use mutual TLS with the tls.crt, tls.key and ca.crt in this directory
+    #[arg(long, value_name = "DIRECTORY")]
     tls_dir: Option<PathBuf>,
     /// Print JSON
     #[arg(long)]
@@ -113,7 +113,7 @@ struct Services {
 
 impl Services {
     fn of(context: &Context) -> Result<Self> {
-        if let Some(state) = context.folder()?.running()? {
+        if let Some(state) = context.directory()?.running()? {
             let known =
                 state.services.into_iter().map(|service| (service.service, service.address));
             return Ok(Self { known: Ok(known.collect()), client_certs: state.client_certs });

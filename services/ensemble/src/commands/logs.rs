@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::Context;
 use crate::supervisor::SUPERVISOR_NAME;
-use crate::supervisor::state::Folder;
+use crate::supervisor::state::StateDirectory;
 use crate::terminal::log_line::{render, timestamp};
 use crate::terminal::palette::{Palette, service_colour};
 use crate::terminal::suggest::suggestion;
@@ -53,9 +53,9 @@ fn tail(text: &str) -> Result<usize, String> {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let folder = context.folder()?;
-    let names = select(&folder, &arguments.services)?;
-    let mut logs = open(&folder, &names)?;
+    let directory = context.directory()?;
+    let names = select(&directory, &arguments.services)?;
+    let mut logs = open(&directory, &names)?;
     let mut last = Vec::new();
     for log in &mut logs {
         let lines = log.unread()?;
@@ -81,11 +81,11 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     }
 }
 
-pub(crate) fn open(folder: &Folder, names: &[String]) -> Result<Vec<Log>> {
+pub(crate) fn open(directory: &StateDirectory, names: &[String]) -> Result<Vec<Log>> {
     let width = names.iter().map(String::len).max().unwrap_or(0);
     let open = |(position, name): (usize, &String)| {
         let label = paint(service_colour(position), format!("{name:width$} |"));
-        Ok(Log { label, ..Log::open(folder.log(name))? })
+        Ok(Log { label, ..Log::open(directory.log(name))? })
     };
     names.iter().enumerate().map(open).collect()
 }
@@ -103,16 +103,16 @@ pub(crate) fn show(lines: Vec<(String, String)>, raw: bool, palette: Palette) ->
     out.flush()
 }
 
-fn select(folder: &Folder, wanted: &[String]) -> Result<Vec<String>> {
+fn select(directory: &StateDirectory, wanted: &[String]) -> Result<Vec<String>> {
     let mut existing = BTreeSet::new();
-    if let Ok(entries) = fs::read_dir(folder.logs()) {
+    if let Ok(entries) = fs::read_dir(directory.logs()) {
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             existing.extend(name.strip_suffix(".log").map(str::to_owned));
         }
     }
     if existing.is_empty() {
-        bail!("there are no logs in {}; `ensemble up` creates them", folder.logs().display());
+        bail!("there are no logs in {}; `ensemble up` creates them", directory.logs().display());
     }
     for name in wanted {
         if !existing.contains(name) {
@@ -173,8 +173,8 @@ mod tests {
 
     #[test]
     fn rotated_log_is_followed() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("a.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("a.log");
         let append = |text: &str| {
             let mut file = File::options().create(true).append(true).open(&path).expect("opened");
             file.write_all(text.as_bytes()).expect("written");
@@ -185,7 +185,7 @@ mod tests {
         append("o\n");
         assert_eq!(log.unread().expect("read"), ["two"]);
         append("three\n");
-        fs::rename(&path, folder.path().join("a.log.1")).expect("renamed");
+        fs::rename(&path, directory.path().join("a.log.1")).expect("renamed");
         append("four\n");
         assert_eq!(log.unread().expect("read"), ["three", "four"]);
         append("five\n");
@@ -194,20 +194,20 @@ mod tests {
 
     #[test]
     fn misspelled_service_gets_a_suggestion() {
-        let temporary = tempfile::tempdir().expect("a folder");
-        let folder = Folder::at(temporary.path());
-        let error = select(&folder, &[]).expect_err("nothing").to_string();
+        let temporary = tempfile::tempdir().expect("a directory");
+        let directory = StateDirectory::at(temporary.path());
+        let error = select(&directory, &[]).expect_err("nothing").to_string();
         assert!(error.contains("`ensemble up` creates them"), "{error}");
-        folder.make().expect("made");
+        directory.make().expect("made");
         for name in ["overlay-a", SUPERVISOR_NAME] {
-            fs::write(folder.log(name), "").expect("written");
+            fs::write(directory.log(name), "").expect("written");
         }
-        assert_eq!(select(&folder, &[]).expect("there"), ["overlay-a"]);
+        assert_eq!(select(&directory, &[]).expect("there"), ["overlay-a"]);
         assert_eq!(
-            select(&folder, &[SUPERVISOR_NAME.to_owned()]).expect("there"),
+            select(&directory, &[SUPERVISOR_NAME.to_owned()]).expect("there"),
             [SUPERVISOR_NAME]
         );
-        let error = select(&folder, &["overlay-s".to_owned()]).expect_err("none").to_string();
+        let error = select(&directory, &["overlay-s".to_owned()]).expect_err("none").to_string();
         assert_eq!(error, "there is no log of overlay-s: did you mean overlay-a?");
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let mut out = io::stdout();
-    let Some(mut state) = context.folder()?.running()? else {
+    let Some(mut state) = context.directory()?.running()? else {
         if arguments.json {
             writeln!(out, "{}", json!({ "running": false, "services": [] }))?;
         } else {

@@ -8,9 +8,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use chassis::platform::{Signal, send_signal};
 use tokio::time::{Instant, sleep};
 
-use super::{Context, detach};
+use super::Context;
+use super::up::detach;
 use crate::supervisor::control::{self, Request};
-use crate::supervisor::state::{Folder, Phase, State};
+use crate::supervisor::state::{Phase, State, StateDirectory};
 use crate::terminal::suggest::suggestion;
 use crate::terminal::time::short;
 
@@ -59,14 +60,14 @@ pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<Exi
     }
     for (name, pid) in killed {
         while target.state()?.service(name).is_some_and(|now| now.pid == Some(pid)) {
-            target.pause(|| format!("{name} is still running")).await?;
+            target.sleep_or_fail(|| format!("{name} is still running")).await?;
         }
     }
     target.report("killed")
 }
 
 struct Target<'a> {
-    folder: Folder,
+    directory: StateDirectory,
     names: &'a [String],
     /// The state when the command started.
     state: State,
@@ -76,8 +77,8 @@ struct Target<'a> {
 
 impl<'a> Target<'a> {
     fn of(arguments: &'a Arguments, context: &Context) -> Result<Self> {
-        let folder = context.folder()?;
-        let state = folder.running()?.with_context(|| context.nothing_runs_message())?;
+        let directory = context.directory()?;
+        let state = directory.running()?.with_context(|| context.nothing_runs_message())?;
         for name in &arguments.services {
             if state.service(name).is_none() {
                 let all = state.services.iter().map(|service| service.service.as_str());
@@ -85,7 +86,7 @@ impl<'a> Target<'a> {
             }
         }
         Ok(Self {
-            folder,
+            directory,
             names: &arguments.services,
             state: state.only(&arguments.services),
             started: Instant::now(),
@@ -94,12 +95,12 @@ impl<'a> Target<'a> {
     }
 
     async fn stop(&self) -> Result<()> {
-        control::send(&self.folder, &Request::Stop(self.names.to_vec())).await?;
+        control::send(&self.directory, &Request::Stop(self.names.to_vec())).await?;
         self.wait(Phase::is_over).await
     }
 
     async fn start(&self) -> Result<()> {
-        control::send(&self.folder, &Request::Start(self.names.to_vec())).await?;
+        control::send(&self.directory, &Request::Start(self.names.to_vec())).await?;
         self.wait(|phase| phase == Phase::Healthy).await
     }
 
@@ -111,17 +112,17 @@ impl<'a> Target<'a> {
                 return Ok(());
             };
             let (name, phase) = (&service.service, service.state.name());
-            self.pause(|| format!("{name} is {phase}")).await?;
+            self.sleep_or_fail(|| format!("{name} is {phase}")).await?;
         }
     }
 
     fn state(&self) -> Result<State> {
-        let state = self.folder.running()?.context("the topology has stopped")?;
+        let state = self.directory.running()?.context("the topology has stopped")?;
         Ok(state.only(self.names))
     }
 
     /// Waits briefly. After the timeout, fails with the problem.
-    async fn pause(&self, problem: impl FnOnce() -> String) -> Result<()> {
+    async fn sleep_or_fail(&self, problem: impl FnOnce() -> String) -> Result<()> {
         let seconds = self.timeout;
         ensure!(
             self.started.elapsed() < Duration::from_secs(seconds),

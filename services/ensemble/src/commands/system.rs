@@ -49,7 +49,10 @@ impl System {
         }
         let terminal = Terminal::new(&options, definition.get_name(), context)?;
         let code = match is_shell {
-            true => shell::run(self.commands, terminal, &options).await,
+            true => {
+                let history = context.directory()?.history(definition.get_name());
+                shell::run(self.commands, terminal, &options, history).await
+            }
             false => {
                 let terminal = Arc::new(terminal);
                 options.output(false).run(self.commands, &self.arguments, &terminal).await
@@ -77,7 +80,8 @@ fn extended(commands: &Commands) -> Command {
             "Run commands from standard input, one per line, until `exit`\n\nThe lines are the \
              commands of this system without `ensemble` and its name. `connect HOST:PORT` sends \
              the following ones to that node. A text is the rest of its line, with its quotes and \
-             dashes. Exits with 1 if a command failed.",
+             dashes. In a terminal, the arrow keys and Ctrl-R find earlier lines. Exits with 1 \
+             if a command failed.",
         );
     let usage = commands.shell_usage();
     Options::augment_args(commands.definition())

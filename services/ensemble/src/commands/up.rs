@@ -1,5 +1,8 @@
 //! `ensemble up`: runs a topology.
 
+mod add;
+pub(super) mod detach;
+
 use std::path::{PathBuf, absolute};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,10 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 
-use super::{Context, add, detach};
+use super::Context;
+use crate::compose::plan::Plan;
 use crate::compose::settings::Conflict;
-use crate::compose::topology::{Plan, Selection, Topology};
-use crate::supervisor::child::Launch;
+use crate::compose::topology::{Selection, Topology};
+use crate::supervisor::child::Launcher;
 use crate::supervisor::preflight;
 use crate::supervisor::registry::Registry;
 use crate::supervisor::{Supervisor, forward, stop_signals};
@@ -51,11 +55,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = detach::DEFAULT_TIMEOUT_S,
         requires = "detach")]
     pub(crate) timeout: u64,
-    /// Use mutual TLS with the certificates in the folder `certs` beside compose.yaml
+    /// Use mutual TLS with the certificates in the directory `certs` beside compose.yaml
     #[arg(long)]
     pub(crate) tls: bool,
-    /// Use mutual TLS with the certificates in this folder
-    #[arg(long, value_name = "FOLDER")]
+    /// Use mutual TLS with the certificates in this directory
+    #[arg(long, value_name = "DIRECTORY")]
     pub(crate) certs: Option<PathBuf>,
     #[arg(skip)]
     pub(crate) background: bool,
@@ -65,36 +69,36 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
     let started = Instant::now();
     let topology = context.topology()?;
     let certs = certs(&arguments, &topology)?;
-    let folder = context.folder()?;
+    let directory = context.directory()?;
     let profiles = arguments.profiles.clone();
     let selection = Selection { profiles, host: arguments.host, certs: certs.clone() };
-    if !arguments.background && folder.holder()?.is_some() {
-        return add::run(&arguments, &context, &topology, &folder, selection).await;
+    if !arguments.background && directory.holder()?.is_some() {
+        return add::run(&arguments, &context, &topology, &directory, selection).await;
     }
     topology.write_if_embedded()?;
     let plan = plan(&topology, &selection, &context)?;
-    folder.make()?;
-    let lock = folder.lock().await?;
+    directory.make()?;
+    let lock = directory.lock().await?;
     if let Some(number) = arguments.host {
         preflight::host(number, topology.host_address(number)?)?;
     }
     // A state without a supervisor means that it was killed, and its children may still be
     // stopping.
-    let patience = if folder.read()?.is_some() { ORPHAN_TIMEOUT } else { Duration::ZERO };
-    preflight::check(&plan, certs.as_deref(), patience).await?;
+    let timeout = if directory.read()?.is_some() { ORPHAN_TIMEOUT } else { Duration::ZERO };
+    preflight::check(&plan, certs.as_deref(), timeout).await?;
     if arguments.detach && !arguments.background {
         drop(lock);
-        return detach::run(&arguments, &context, &folder).await;
+        return detach::run(&arguments, &context, &directory).await;
     }
-    // If this fails, only commands in other folders are affected.
-    let _entry = Registry::of(&context.environment).add(&folder);
+    // If this fails, only commands in other directories are affected.
+    let _entry = Registry::of(&context.environment).add(&directory);
     let supervisor = Supervisor {
         client_certs: certs.map(|certs| certs.join(super::certs::CLIENT)),
         plan,
         host: arguments.host,
-        folder,
+        directory,
         lock,
-        launch: Launch::new(&topology.home)?,
+        launcher: Launcher::new(&topology.home)?,
         palette: context.palette,
         background: arguments.background,
         started,
@@ -103,7 +107,7 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
 }
 
 /// Returns the plan with the user's settings.
-pub(super) fn plan(topology: &Topology, selection: &Selection, context: &Context) -> Result<Plan> {
+fn plan(topology: &Topology, selection: &Selection, context: &Context) -> Result<Plan> {
     let mut plan = topology.plan(selection, &context.environment)?;
     for warning in topology.settings.apply(&mut plan.units, Conflict::Replace)? {
         eprintln!("ensemble: {warning}");
@@ -114,13 +118,14 @@ pub(super) fn plan(topology: &Topology, selection: &Selection, context: &Context
     Ok(plan)
 }
 
-/// Returns the folder with certificates if TLS is enabled.
+/// Returns the directory with certificates if TLS is enabled.
 fn certs(arguments: &Arguments, topology: &Topology) -> Result<Option<PathBuf>> {
-    let folder = match &arguments.certs {
-        Some(folder) => folder.clone(),
-        None if arguments.tls => topology.home.join(super::certs::FOLDER),
+    let directory = match &arguments.certs {
+        Some(directory) => directory.clone(),
+        None if arguments.tls => topology.home.join(super::certs::DIRECTORY),
         None => return Ok(None),
     };
-    let folder = absolute(&folder).with_context(|| format!("folder {}", folder.display()))?;
-    Ok(Some(folder))
+    let directory =
+        absolute(&directory).with_context(|| format!("directory {}", directory.display()))?;
+    Ok(Some(directory))
 }

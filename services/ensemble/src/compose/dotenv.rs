@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail};
 
 use crate::compose::interpolate::Interpolation;
-use crate::compose::secrets::is_secret;
+use crate::compose::security::is_secret;
 
 /// Returns the variables in the text. Values can use variables from earlier lines and from `outer`,
 /// which takes precedence.

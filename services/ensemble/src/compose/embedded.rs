@@ -21,10 +21,10 @@ pub(crate) fn text(path: &str) -> Option<&'static str> {
     files().find(|(name, _)| *name == path).map(|(_, text)| *text)
 }
 
-pub(crate) fn write(folder: &Path) -> Result<()> {
+pub(crate) fn write(directory: &Path) -> Result<()> {
     for (path, text) in files() {
-        let path = folder.join(path);
-        let parent = path.parent().unwrap_or(folder);
+        let path = directory.join(path);
+        let parent = path.parent().unwrap_or(directory);
         fs::create_dir_all(parent)
             .and_then(|()| fs::write(&path, text))
             .with_context(|| format!("cannot write {}", path.display()))?;

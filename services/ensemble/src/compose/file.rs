@@ -8,11 +8,12 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
+use jiff::SignedDuration;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
-use crate::compose::interpolate::{Interpolation, Use};
+use crate::compose::interpolate::{Interpolation, VariableUse};
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Compose {
@@ -36,7 +37,7 @@ pub(crate) struct Service {
     healthcheck: HealthCheck,
     /// The variables used in the values.
     #[serde(skip)]
-    pub(crate) uses: Vec<Use>,
+    pub(crate) uses: Vec<VariableUse>,
 }
 
 /// The build argument `ROLE` selects the role.
@@ -80,7 +81,7 @@ pub(crate) enum Condition {
     Completed,
 }
 
-/// A folder or file that is mounted at `target` in the container.
+/// A directory or file that is mounted at `target` in the container.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "VolumeForm")]
 struct Volume {
@@ -240,30 +241,9 @@ fn role_of_image(image: &str) -> Option<&str> {
 
 /// Parses a duration such as `500ms`, `10s`, `1m30s` or `2h`.
 fn duration(text: &str) -> Result<Duration> {
-    let invalid = || anyhow!("`{text}` is not a duration such as 500ms, 10s or 1m30s");
-    let mut total = Duration::ZERO;
-    let mut rest = text.trim();
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !(c.is_ascii_digit() || c == '.')).ok_or_else(invalid)?;
-        let (number, after) = rest.split_at(digits);
-        let letters = after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(letters);
-        let seconds = match unit {
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return Err(invalid()),
-        };
-        let number: f64 = number.parse().map_err(|_| invalid())?;
-        total += Duration::try_from_secs_f64(number * seconds).map_err(|_| invalid())?;
-        rest = after;
-    }
-    if total.is_zero() {
-        bail!(invalid());
-    }
-    Ok(total)
+    let duration = text.trim().parse::<SignedDuration>().ok().filter(SignedDuration::is_positive);
+    let duration = duration.map(SignedDuration::unsigned_abs);
+    duration.with_context(|| format!("`{text}` is not a duration such as 500ms, 10s or 1m30s"))
 }
 
 /// Deserializes a list or a mapping. Scalars keep their text.
@@ -386,7 +366,7 @@ impl<'de> Deserialize<'de> for Build {
             type Value = Build;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a folder, or a mapping with context and args")
+                f.write_str("a directory, or a mapping with context and args")
             }
 
             fn visit_str<E>(self, _: &str) -> Result<Build, E> {

@@ -6,7 +6,7 @@ use anyhow::{Error, Result, anyhow};
 
 /// A variable and its value, so that errors about a port can name the variable that changes it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Use {
+pub(crate) struct VariableUse {
     pub(crate) variable: String,
     pub(crate) value: String,
 }
@@ -16,7 +16,7 @@ const DEPTH_LIMIT: usize = 16;
 /// Interpolates texts and collects the variables in them.
 pub(crate) struct Interpolation<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
-    pub(crate) uses: Vec<Use>,
+    pub(crate) uses: Vec<VariableUse>,
 }
 
 impl<'a> Interpolation<'a> {
@@ -97,7 +97,7 @@ impl<'a> Interpolation<'a> {
     }
 
     fn record_use(&mut self, variable: &str, value: String) -> String {
-        self.uses.push(Use { variable: variable.to_owned(), value: value.clone() });
+        self.uses.push(VariableUse { variable: variable.to_owned(), value: value.clone() });
         value
     }
 }

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, bail};
 use chassis::{CommonSettings, Role, Settings as _};
 
-use crate::compose::topology::Unit;
+use crate::compose::plan::Unit;
 use crate::terminal::suggest::nearest;
 
 /// Settings that the supervisor decides, and what to do instead.
 const RESERVED: [(&str, &str); 2] = [
-    ("ENSEMBLE_TLS_DIR", "each service has its own certificate; use --certs FOLDER"),
+    ("ENSEMBLE_TLS_DIR", "each service has its own certificate; use --certs DIRECTORY"),
     ("ENSEMBLE_EXIT_WITH_PARENT", "services always end with their supervisor; unset it"),
 ];
 
@@ -117,7 +117,7 @@ fn check_replaceable(name: &str, units: &[&mut Unit], conflict: Conflict) -> Res
     Ok(())
 }
 
-/// Judges a variable that no service has. A misspelled setting is an error. Another variable with
+/// Checks a variable that no service has. A misspelled setting is an error. Another variable with
 /// the prefix of a role is only a warning, because it may be meant for another program.
 fn unknown(name: &str, units: &[Unit]) -> Result<Option<String>> {
     let mut warning = None;

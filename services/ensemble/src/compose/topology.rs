@@ -1,29 +1,27 @@
-//! A compose file with interpolated variables, and the plan of what to run: services in order of
-//! their dependencies, with environments and addresses.
+//! A compose file with interpolated variables. Selects services, orders them by their dependencies,
+//! and returns them as a [`Plan`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf, absolute};
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use chassis::Environment;
 use chassis::platform::DirBuilderExt as _;
-use chassis::{Environment, Role};
-use serde::{Deserialize, Serialize};
 
 use crate::compose::dotenv;
 use crate::compose::embedded;
-use crate::compose::file::{Compose, Condition, Restart, Service};
-use crate::compose::interpolate::Use;
+use crate::compose::file::{Compose, Service};
+use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::roles;
 use crate::compose::settings::UserSettings;
 use crate::compose::substitute::{LOOPBACK, to_addresses, to_source, to_tls};
-use crate::supervisor::state::NAME as STATE_FOLDER;
 use crate::terminal::suggest::suggestion;
 
-/// Searched for in the current folder and its parents.
+/// Searched for in the current directory and its parents.
 const FILE: &str = "compose.yaml";
+/// Contains locks, state, logs and volumes.
+pub(crate) const STATE_DIRECTORY: &str = ".ensemble";
 /// The variable with the default profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
 /// Variables that child processes inherit, in any case: Windows has `Path`.
@@ -45,13 +43,13 @@ const INHERITED_VARIABLES: [&str; 11] = [
 
 #[derive(Clone)]
 pub(crate) struct Topology {
-    /// The folder of the compose file, or the current folder if there is none.
+    /// The directory of the compose file, or the current directory if there is none.
     pub(crate) home: PathBuf,
     /// The name of the file in errors.
     file: String,
     /// The base of relative paths in the file.
-    pub(crate) folder: PathBuf,
-    /// Whether the file comes from the binary. It is then written to `folder` before services
+    pub(crate) directory: PathBuf,
+    /// Whether the file comes from the binary. It is then written to `directory` before services
     /// start.
     embedded: bool,
     services: BTreeMap<String, Service>,
@@ -66,69 +64,14 @@ pub(crate) struct Selection {
     pub(crate) profiles: Vec<String>,
     /// Selects only the services of this host, with their real addresses.
     pub(crate) host: Option<u32>,
-    /// Contains a folder with certificates for each service.
+    /// Contains a directory with certificates for each service.
     pub(crate) certs: Option<PathBuf>,
 }
 
-pub(crate) struct Plan {
-    pub(crate) profiles: Vec<String>,
-    /// In order of their dependencies.
-    pub(crate) units: Vec<Unit>,
-    /// Services that only Docker can run because they are not roles.
-    pub(crate) skipped: Vec<String>,
-}
-
-/// A service that runs as a child process.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Unit {
-    pub(crate) service: String,
-    #[serde(with = "roles::by_name")]
-    pub(crate) role: &'static Role,
-    pub(crate) environment: BTreeMap<String, String>,
-    pub(crate) address: SocketAddr,
-    pub(crate) other_addresses: Vec<SocketAddr>,
-    /// Its dependencies.
-    pub(crate) after: Vec<(String, Condition)>,
-    pub(crate) restart: Restart,
-    pub(crate) stop_grace_period: Duration,
-    /// The gRPC service for health checks. If empty, the whole process is checked.
-    pub(crate) health_service: String,
-    pub(crate) health_interval: Duration,
-    pub(crate) health_retries: u32,
-    /// Checked or created before the start.
-    #[serde(skip)]
-    pub(crate) mounts: Vec<MountedPath>,
-    /// The variables used in its values.
-    #[serde(skip)]
-    pub(crate) uses: Vec<Use>,
-    /// The variables that the compose file keeps empty, whatever the user sets.
-    #[serde(skip)]
-    pub(crate) blank: Vec<String>,
-    /// The names of its settings that the user has set.
-    #[serde(skip)]
-    pub(crate) user_settings: Vec<String>,
-}
-
-impl Unit {
-    /// Returns the name within its system, such as `A`, if its settings contain one.
-    pub(crate) fn id(&self) -> Option<&str> {
-        let variable = format!("{}ID", self.role.variables.0);
-        self.environment.get(&variable).map(String::as_str)
-    }
-}
-
-/// A path on this machine that a service uses.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MountedPath {
-    pub(crate) path: PathBuf,
-    /// Whether it is a folder that the topology owns, and not a file or folder of the user.
-    pub(crate) is_volume: bool,
-}
-
 impl Topology {
-    /// Loads `file`, or the nearest `compose.yaml` in the current folder and its parents, or the
-    /// one in the binary. Also loads `.env` from the folder of the file, or from the current one.
-    /// The caller's environment takes precedence.
+    /// Loads `file`, or the nearest `compose.yaml` in the current directory and its parents, or the
+    /// one in the binary. Also loads `.env` from the directory of the file, or from the current
+    /// one. The caller's environment takes precedence.
     pub(crate) fn load(file: Option<&Path>, caller: &Environment) -> Result<Self> {
         let (home, file) = home(file)?;
         let dotenv = match fs::read_to_string(home.join(".env")) {
@@ -136,31 +79,31 @@ impl Topology {
             read => read.with_context(|| format!("cannot read the .env in {}", home.display()))?,
         };
         let Some(file) = file else {
-            let folder = home.join(STATE_FOLDER).join("topology");
+            let directory = home.join(STATE_DIRECTORY).join("topology");
             let text = embedded::text(FILE).context("the binary contains no topology")?;
             let mut topology = Self::parse(FILE, &home, text, &dotenv, caller)?;
             if topology.default_profiles.is_empty() {
                 let defaults = dotenv::parse(embedded::text(".env").unwrap_or_default(), |_| None)?;
                 topology.default_profiles = names(&defaults[PROFILES]);
             }
-            return Ok(Self { folder, embedded: true, ..topology });
+            return Ok(Self { directory, embedded: true, ..topology });
         };
         let name = file.display().to_string();
         let text = fs::read_to_string(&file).with_context(|| format!("cannot read {name}"))?;
         Self::parse(&name, &home, &text, &dotenv, caller)
     }
 
-    /// Parses a compose file with relative paths based on `folder`.
+    /// Parses a compose file with relative paths based on `directory`.
     pub(crate) fn parse(
         file: &str,
-        folder: &Path,
+        directory: &Path,
         text: &str,
         dotenv: &str,
         caller: &Environment,
     ) -> Result<Self> {
         let outer = |name: &str| caller.get(name).map(str::to_owned);
         let variables = dotenv::parse(dotenv, outer)
-            .with_context(|| format!("{}", folder.join(".env").display()))?;
+            .with_context(|| format!("{}", directory.join(".env").display()))?;
         let lookup = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
         let mut compose = Compose::parse(text).with_context(|| file.to_owned())?;
         compose.interpolate(&lookup).with_context(|| file.to_owned())?;
@@ -168,9 +111,9 @@ impl Topology {
         let own = caller.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Self {
             settings: UserSettings::new(variables.into_iter().chain(own), text),
-            home: folder.to_owned(),
+            home: directory.to_owned(),
             file: file.to_owned(),
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             embedded: false,
             services: compose.services,
             default_profiles: names(&profiles),
@@ -178,7 +121,7 @@ impl Topology {
     }
 
     pub(crate) fn write_if_embedded(&self) -> Result<()> {
-        if self.embedded { embedded::write(&self.folder) } else { Ok(()) }
+        if self.embedded { embedded::write(&self.directory) } else { Ok(()) }
     }
 
     pub(crate) fn profiles(&self) -> BTreeSet<&str> {
@@ -226,13 +169,13 @@ impl Topology {
             }
         }
         if chosen.is_empty() {
-            let (file, profile, there_are) = (&self.file, profiles.join(","), self.list_profiles());
+            let (file, profile, available) = (&self.file, profiles.join(","), self.list_profiles());
             ensure!(
                 skipped.is_empty(),
                 "{file}: only Docker can run profile {profile}: \
                  `docker compose --profile {profile} up`"
             );
-            bail!("{file}: nothing to run; choose one of its profiles {there_are}");
+            bail!("{file}: nothing to run; choose one of its profiles {available}");
         }
         let order = self.order(&chosen, &profiles)?;
         let mut units = Vec::with_capacity(order.len());
@@ -251,12 +194,13 @@ impl Topology {
             return self.plan(selection, caller);
         }
         // Roles read their configuration files to find their addresses.
-        let folder = std::env::temp_dir().join(format!("ensemble-preview-{}", std::process::id()));
-        let created = DirBuilder::new().mode(0o700).create(&folder);
-        created.with_context(|| format!("cannot make the folder {}", folder.display()))?;
-        let topology = Self { folder: folder.clone(), ..self.clone() };
+        let directory =
+            std::env::temp_dir().join(format!("ensemble-preview-{}", std::process::id()));
+        let created = DirBuilder::new().mode(0o700).create(&directory);
+        created.with_context(|| format!("cannot make the directory {}", directory.display()))?;
+        let topology = Self { directory: directory.clone(), ..self.clone() };
         let plan = topology.write_if_embedded().and_then(|()| topology.plan(selection, caller));
-        let _ = fs::remove_dir_all(folder);
+        let _ = fs::remove_dir_all(directory);
         plan
     }
 
@@ -334,8 +278,8 @@ impl Topology {
             };
             let (waiting, ready): (Vec<_>, Vec<_>) = left.iter().copied().partition(|n| waits(n));
             if ready.is_empty() {
-                let circle = waiting.join(", ");
-                bail!("{}: depends_on has a cycle: {circle}", self.file);
+                let cycle = waiting.join(", ");
+                bail!("{}: depends_on has a cycle: {cycle}", self.file);
             }
             order.extend(ready);
             left = waiting;
@@ -355,7 +299,7 @@ impl Topology {
         let role = roles::find(role)?;
         let mounts = self.mounts(service);
         let mut environment = self.environment(name, service, &mounts, selection, caller);
-        crate::compose::secrets::remove_generated_tokens(&mut environment, &mounts);
+        crate::compose::security::remove_generated_tokens(&mut environment, &mounts);
         let variables = environment.clone().into_iter().collect();
         let address = role.check(&variables)?;
         let after =
@@ -386,8 +330,8 @@ impl Topology {
         let here = |source: &str| {
             let is_volume = !source.starts_with(['.', '/', '~']);
             let path = match is_volume {
-                true => state_folder_in(&self.home).join("volumes").join(source),
-                false => self.folder.join(source.trim_start_matches("./")),
+                true => state_directory_in(&self.home).join("volumes").join(source),
+                false => self.directory.join(source.trim_start_matches("./")),
             };
             MountedPath { path: absolute(&path).unwrap_or(path), is_volume }
         };
@@ -431,8 +375,8 @@ impl Topology {
         // Only a container has several networks.
         environment.remove("ENSEMBLE_ALL_INTERFACES");
         if let Some(certs) = &selection.certs {
-            let folder = certs.join(name).display().to_string();
-            environment.insert("ENSEMBLE_TLS_DIR".to_owned(), folder);
+            let directory = certs.join(name).display().to_string();
+            environment.insert("ENSEMBLE_TLS_DIR".to_owned(), directory);
         }
         // The child stops when its standard input closes, so that it does not outlive its parent.
         environment.insert("ENSEMBLE_EXIT_WITH_PARENT".to_owned(), "on".to_owned());
@@ -453,25 +397,27 @@ impl Topology {
     }
 }
 
-/// Returns the folder of the compose file, or the current one, and the file: `None` for the one in
-/// the binary.
+/// Returns the directory of the compose file, or the current one, and the file: `None` for the one
+/// in the binary.
 fn home(file: Option<&Path>) -> Result<(PathBuf, Option<PathBuf>)> {
-    let current = std::env::current_dir().context("cannot find the current folder")?;
+    let current = std::env::current_dir().context("cannot find the current directory")?;
     let found = match file {
         Some(file) => Some(current.join(file)),
-        None => current.ancestors().map(|folder| folder.join(FILE)).find(|file| file.is_file()),
+        None => {
+            current.ancestors().map(|directory| directory.join(FILE)).find(|file| file.is_file())
+        }
     };
-    let folder = found.as_deref().and_then(Path::parent).unwrap_or(&current).to_owned();
-    Ok((folder, found))
+    let directory = found.as_deref().and_then(Path::parent).unwrap_or(&current).to_owned();
+    Ok((directory, found))
 }
 
-/// Returns the state folder. The compose file may be invalid.
-pub(crate) fn state_folder(file: Option<&Path>) -> Result<PathBuf> {
-    Ok(state_folder_in(&home(file)?.0))
+/// Returns the state directory. The compose file may be invalid.
+pub(crate) fn state_directory(file: Option<&Path>) -> Result<PathBuf> {
+    Ok(state_directory_in(&home(file)?.0))
 }
 
-fn state_folder_in(home: &Path) -> PathBuf {
-    home.join(STATE_FOLDER)
+fn state_directory_in(home: &Path) -> PathBuf {
+    home.join(STATE_DIRECTORY)
 }
 
 fn is_active(service: &Service, profiles: &[String]) -> bool {

@@ -12,7 +12,7 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::compose::topology::Unit;
+use crate::compose::plan::Unit;
 use crate::supervisor::output::{Sink, Stream, copy_lines};
 
 /// Limits the time to read remaining output, because grandchildren may keep the pipes open.
@@ -20,20 +20,20 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How to start a role: this binary runs `ensemble role ROLE` as a child process.
 #[derive(Clone, Debug)]
-pub(crate) struct Launch {
+pub(crate) struct Launcher {
     executable: PathBuf,
     /// The working directory, and so the base of relative paths in settings.
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
-impl Launch {
-    pub(crate) fn new(folder: &Path) -> anyhow::Result<Self> {
+impl Launcher {
+    pub(crate) fn new(directory: &Path) -> anyhow::Result<Self> {
         let executable = std::env::current_exe().context("cannot find the path of this binary")?;
-        Ok(Self { executable, folder: folder.to_owned() })
+        Ok(Self { executable, directory: directory.to_owned() })
     }
 }
 
-pub(crate) struct Running {
+pub(crate) struct Process {
     child: Child,
     pub(crate) pid: u32,
     /// Copy the output to the sink.
@@ -42,16 +42,16 @@ pub(crate) struct Running {
     stdin: Option<ChildStdin>,
 }
 
-impl Running {
-    pub(crate) fn start(unit: &Unit, sink: &Arc<Sink>, launch: &Launch) -> io::Result<Self> {
-        let mut command = Command::new(&launch.executable);
+impl Process {
+    pub(crate) fn start(unit: &Unit, sink: &Arc<Sink>, launcher: &Launcher) -> io::Result<Self> {
+        let mut command = Command::new(&launcher.executable);
         // Ctrl-C in the terminal must reach only the supervisor, which stops the children itself.
         platform::detach_from_terminal(command.as_std_mut());
         let mut child = command
             .args(["role", unit.role.name])
             .env_clear()
             .envs(&unit.environment)
-            .current_dir(&launch.folder)
+            .current_dir(&launcher.directory)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

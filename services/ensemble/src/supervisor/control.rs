@@ -17,8 +17,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::compose::topology::Unit;
-use crate::supervisor::state::Folder;
+use crate::compose::plan::Unit;
+use crate::supervisor::state::StateDirectory;
 
 /// The file with the port and the secret.
 const FILE: &str = "control";
@@ -35,7 +35,7 @@ pub(crate) enum Request {
     Add { profiles: Vec<String>, units: Vec<Unit> },
     /// Fails unless services run with these settings. The state file does not list them, because
     /// some are secrets.
-    Expect(Vec<Setting>),
+    CheckSettings(Vec<Setting>),
     /// Starts stopped services.
     Start(Vec<String>),
     /// Stops services and does not restart them.
@@ -52,15 +52,15 @@ pub(crate) struct Setting {
     pub(crate) value: String,
 }
 
-type Answer = Result<(), String>;
+type Response = Result<(), String>;
 
 /// A request and the channel for its response.
-pub(crate) type Call = (Request, oneshot::Sender<Answer>);
+pub(crate) type Call = (Request, oneshot::Sender<Response>);
 
 /// Opens the port and returns the incoming requests.
-pub(crate) fn listen(folder: &Folder) -> Result<mpsc::Receiver<Call>> {
+pub(crate) fn listen(directory: &StateDirectory) -> Result<mpsc::Receiver<Call>> {
     let secret = chassis::secret();
-    let listener = open(folder, &secret).context("cannot make the control port")?;
+    let listener = open(directory, &secret).context("cannot open the control port")?;
     let (calls, waiting) = mpsc::channel(QUEUE_LIMIT);
     tokio::spawn(async move {
         loop {
@@ -77,57 +77,58 @@ pub(crate) fn listen(folder: &Folder) -> Result<mpsc::Receiver<Call>> {
     Ok(waiting)
 }
 
-fn open(folder: &Folder, secret: &str) -> io::Result<TcpListener> {
+fn open(directory: &StateDirectory, secret: &str) -> io::Result<TcpListener> {
     let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0))?;
     listener.set_nonblocking(true)?;
     // A killed supervisor leaves its file behind.
-    close(folder);
+    close(directory);
     let mut options = OpenOptions::new();
-    let file = options.create_new(true).write(true).mode(0o600).open(folder.path().join(FILE));
-    // In one piece, so that nobody reads a part of it.
+    let file = options.create_new(true).write(true).mode(0o600).open(directory.path().join(FILE));
+    // One write, so that a reader never sees a part of it.
     file?.write_all(format!("{} {secret}", listener.local_addr()?).as_bytes())?;
     TcpListener::from_std(listener)
 }
 
-pub(crate) fn close(folder: &Folder) {
-    let _ = fs::remove_file(folder.path().join(FILE));
+pub(crate) fn close(directory: &StateDirectory) {
+    let _ = fs::remove_file(directory.path().join(FILE));
 }
 
 async fn serve(mut stream: TcpStream, secret: &str, calls: &mpsc::Sender<Call>) -> Result<()> {
-    let mut shown = vec![0; secret.len()];
-    stream.read_exact(&mut shown).await?;
-    ensure!(shown == secret.as_bytes(), "another user has connected");
+    let mut received = vec![0; secret.len()];
+    stream.read_exact(&mut received).await?;
+    ensure!(received == secret.as_bytes(), "another user has connected");
     let mut text = Vec::new();
     (&mut stream).take(REQUEST_LIMIT).read_to_end(&mut text).await?;
-    let answer = match serde_json::from_slice(&text) {
+    let response = match serde_json::from_slice(&text) {
         Ok(request) => {
-            let (reply, answer) = oneshot::channel();
-            calls.send((request, reply)).await?;
-            answer.await?
+            let (responder, response) = oneshot::channel();
+            calls.send((request, responder)).await?;
+            response.await?
         }
         // The binary may have been rebuilt while the topology was running.
         Err(error) => Err(format!("malformed request ({error})")),
     };
-    stream.write_all(&serde_json::to_vec(&answer)?).await?;
+    stream.write_all(&serde_json::to_vec(&response)?).await?;
     // Closing is not enough: on Windows, a service that has just started may have inherited it.
     Ok(stream.shutdown().await?)
 }
 
 /// Sends a request to the running supervisor and waits until it is accepted.
-pub(crate) async fn send(folder: &Folder, request: &Request) -> Result<()> {
+pub(crate) async fn send(directory: &StateDirectory, request: &Request) -> Result<()> {
     let exchange = async {
-        let file = fs::read_to_string(folder.path().join(FILE))?;
+        let file = fs::read_to_string(directory.path().join(FILE))?;
         let (address, secret) = file.split_once(' ').context("the control file is not complete")?;
         let mut stream = TcpStream::connect(address.parse::<SocketAddr>()?).await?;
         stream.write_all(secret.as_bytes()).await?;
         stream.write_all(&serde_json::to_vec(request)?).await?;
         stream.shutdown().await?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await?;
-        anyhow::Ok(serde_json::from_slice::<Answer>(&answer)?)
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await?;
+        anyhow::Ok(serde_json::from_slice::<Response>(&response)?)
     };
-    let answer = timeout(2 * EXCHANGE_TIMEOUT, exchange).await.context("no answer in time");
-    let answer = answer.flatten();
-    let answer = answer.context("the supervisor does not answer; stop it with `ensemble down`")?;
-    answer.map_err(|reason| anyhow!("the supervisor rejected the request: {reason}"))
+    let response = timeout(2 * EXCHANGE_TIMEOUT, exchange).await.context("the request timed out");
+    let response = response.flatten();
+    let response =
+        response.context("the supervisor does not respond; stop it with `ensemble down`")?;
+    response.map_err(|reason| anyhow!("the supervisor rejected the request: {reason}"))
 }

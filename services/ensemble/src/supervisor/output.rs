@@ -215,14 +215,14 @@ mod tests {
 
     #[test]
     fn large_log_is_rotated() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("a.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("a.log");
         let file = File::create(&path).expect("a file");
         file.set_len(FILE_LIMIT - 1).expect("a sparse file");
         let mut log = LogFile::open(path.clone()).expect("opened");
-        assert!(!folder.path().join("a.log.1").exists());
+        assert!(!directory.path().join("a.log.1").exists());
         log.append("over the limit").expect("appended");
-        assert!(folder.path().join("a.log.1").exists());
+        assert!(directory.path().join("a.log.1").exists());
         log.append("next").expect("appended");
         assert_eq!(fs::read_to_string(&path).expect("read"), "next\n");
         File::options()

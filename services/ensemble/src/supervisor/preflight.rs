@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use chassis::platform::{PortOwner, RESERVED_PORTS, add_address_command};
 use tokio::time::{Instant, sleep};
 
-use crate::compose::topology::{MountedPath, Plan, Unit};
+use crate::compose::plan::{MountedPath, Plan, Unit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer because it reads large tables in `/proc`.
@@ -21,9 +21,9 @@ const CONNECTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// too, and reserves them for a minute after their end (`TIME_WAIT`, RFC 9293 3.6.1).
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(65);
 
-/// Checks all requirements of the plan. `patience` is how long to wait for stopping processes that
+/// Checks all requirements of the plan. `timeout` is how long to wait for stopping processes that
 /// still listen on the ports. Ended connections get a minute.
-pub(crate) async fn check(plan: &Plan, certs: Option<&Path>, patience: Duration) -> Result<()> {
+pub(crate) async fn check(plan: &Plan, certs: Option<&Path>, timeout: Duration) -> Result<()> {
     let mut owners: BTreeMap<SocketAddr, &str> = BTreeMap::new();
     for unit in &plan.units {
         let service = &unit.service;
@@ -44,7 +44,7 @@ pub(crate) async fn check(plan: &Plan, certs: Option<&Path>, patience: Duration)
     let started = Instant::now();
     for unit in &plan.units {
         for address in addresses(unit) {
-            wait_until_free(unit, address, started, patience)
+            wait_until_free(unit, address, started, timeout)
                 .await
                 .with_context(|| format!("service {}", unit.service))?;
         }
@@ -56,7 +56,7 @@ async fn wait_until_free(
     unit: &Unit,
     address: SocketAddr,
     started: Instant,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<()> {
     let port = address.port();
     let mut reported = false;
@@ -73,7 +73,7 @@ async fn wait_until_free(
         };
         let is_connection = owner == PortOwner::Connection;
         let waited = started.elapsed();
-        if waited >= if is_connection { CONNECTION_TIMEOUT } else { patience } {
+        if waited >= if is_connection { CONNECTION_TIMEOUT } else { timeout } {
             bail!("port {port} is in use{owner}{}", remedy(unit, address));
         }
         if is_connection && !reported {
@@ -85,7 +85,7 @@ async fn wait_until_free(
     }
 }
 
-/// Creates the folder of a volume, or checks that a mounted file exists.
+/// Creates the directory of a volume, or checks that a mounted file exists.
 fn prepare_mount(MountedPath { path, is_volume }: &MountedPath) -> Result<()> {
     let shown = path.display();
     if *is_volume {

@@ -1,5 +1,5 @@
 //! The running topologies of this user. Each supervisor has a file, named by its process id, with
-//! the path of its state folder.
+//! the path of its state directory.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use chassis::Environment;
 use chassis::platform::{DirBuilderExt as _, is_own, user};
 
-use crate::supervisor::state::{Folder, State};
+use crate::supervisor::state::{State, StateDirectory};
 
 pub(crate) struct Registry(PathBuf);
 
@@ -24,38 +24,38 @@ impl Drop for Entry {
 impl Registry {
     pub(crate) fn of(environment: &Environment) -> Self {
         Self(match environment.get("XDG_RUNTIME_DIR") {
-            Some(folder) => Path::new(folder).join("ensemble"),
+            Some(directory) => Path::new(directory).join("ensemble"),
             None => std::env::temp_dir().join(format!("ensemble-{}", user())),
         })
     }
 
-    /// Registers this process as the supervisor of `folder`.
-    pub(crate) fn add(&self, folder: &Folder) -> io::Result<Entry> {
+    /// Registers this process as the supervisor of `directory`.
+    pub(crate) fn add(&self, directory: &StateDirectory) -> io::Result<Entry> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         let file = self.0.join(std::process::id().to_string());
         // A killed process with the same id may have left it behind.
         let _ = fs::remove_file(&file);
-        fs::write(&file, folder.path().to_str().ok_or(io::ErrorKind::InvalidFilename)?)?;
+        fs::write(&file, directory.path().to_str().ok_or(io::ErrorKind::InvalidFilename)?)?;
         Ok(Entry(file))
     }
 
-    /// Returns the state folders of all running topologies, and removes the files of dead
+    /// Returns the state directories of all running topologies, and removes the files of dead
     /// supervisors.
     pub(crate) fn running(&self) -> Vec<(PathBuf, State)> {
-        // Another user may have created the folder, because everyone can write to `/tmp`.
-        if !fs::symlink_metadata(&self.0).is_ok_and(|folder| is_own(&folder)) {
+        // Another user may have created the directory, because everyone can write to `/tmp`.
+        if !fs::symlink_metadata(&self.0).is_ok_and(|directory| is_own(&directory)) {
             return Vec::new();
         }
         let files = fs::read_dir(&self.0).into_iter().flatten().flatten();
         let mut running = Vec::new();
         for file in files.map(|entry| entry.path()) {
-            let Ok(folder) = fs::read_to_string(&file).map(PathBuf::from) else { continue };
-            let found = Folder::at(&folder);
+            let Ok(directory) = fs::read_to_string(&file).map(PathBuf::from) else { continue };
+            let found = StateDirectory::at(&directory);
             let holder = found.holder().ok().flatten();
             if !holder.is_some_and(|pid| file.ends_with(pid.to_string())) {
                 let _ = fs::remove_file(&file);
             } else if let Ok(Some(state)) = found.running() {
-                running.push((folder, state));
+                running.push((directory, state));
             }
         }
         running

@@ -7,20 +7,20 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chassis::client::Backoff;
 use chassis::client::health::{Status, check};
 use chassis::platform::exit_signal;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::compose::file::{Condition, Restart};
-use crate::compose::topology::Unit;
-use crate::supervisor::child::{Launch, Running};
+use crate::compose::plan::Unit;
+use crate::supervisor::child::{Launcher, Process};
 use crate::supervisor::output::Sink;
 use crate::supervisor::state::Phase;
 
-/// The delay before the first restart. It doubles with each further one.
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
+/// The delays before restarts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A service that was healthy for this long restarts with the first delay again.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// Interval of the first health checks of a new process.
@@ -32,12 +32,12 @@ const SLOW_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stop {
+pub(crate) enum StopMode {
     No,
-    /// Ask it to stop, and kill it after the grace period.
-    Gently,
+    /// Request a shutdown, and kill it after the grace period.
+    Graceful,
     /// Kill it.
-    Immediately,
+    Kill,
 }
 
 /// A change in the state of a service.
@@ -59,7 +59,7 @@ pub(crate) enum Change {
         reason: String,
         success: bool,
         /// The delay before the restart, if there is one.
-        again_in: Option<Duration>,
+        restart_delay: Option<Duration>,
     },
     /// It ended on request.
     Stopped {
@@ -72,10 +72,10 @@ pub(crate) struct ServiceRunner {
     pub(crate) position: usize,
     pub(crate) unit: Unit,
     pub(crate) sink: Arc<Sink>,
-    pub(crate) launch: Launch,
+    pub(crate) launcher: Launcher,
     /// The client certificates for health checks.
     pub(crate) client_certs: Option<PathBuf>,
-    pub(crate) stop: watch::Receiver<Stop>,
+    pub(crate) stop: watch::Receiver<StopMode>,
     pub(crate) reports: mpsc::Sender<Report>,
     /// The dependencies with their current phases and the required conditions.
     pub(crate) after: Vec<(watch::Receiver<Phase>, Condition)>,
@@ -83,7 +83,7 @@ pub(crate) struct ServiceRunner {
 
 enum End {
     Requested { killed: bool },
-    ByItself { reason: String, success: bool, healthy_for: Duration },
+    Exited { reason: String, success: bool, healthy_for: Duration },
 }
 
 impl ServiceRunner {
@@ -98,29 +98,29 @@ impl ServiceRunner {
         if !self.wait_for_dependencies().await {
             return self.report(Change::Stopped { killed: false }).await;
         }
-        let mut pause = FIRST_BACKOFF;
+        let mut backoff = BACKOFF;
         let mut restarts = 0;
         loop {
             let (reason, success, healthy_for) = match self.run_process().await {
                 End::Requested { killed } => return self.report(Change::Stopped { killed }).await,
-                End::ByItself { reason, success, healthy_for } => (reason, success, healthy_for),
+                End::Exited { reason, success, healthy_for } => (reason, success, healthy_for),
             };
             if healthy_for >= RECOVERY_TIME {
-                pause = FIRST_BACKOFF;
+                backoff.reset();
             }
             let restart = should_restart(self.unit.restart, success, restarts);
-            let again_in = restart.then_some(pause);
-            self.report(Change::Ended { reason, success, again_in }).await;
+            let delay = backoff.next_delay();
+            let restart_delay = restart.then_some(delay);
+            self.report(Change::Ended { reason, success, restart_delay }).await;
             if !restart {
                 return;
             }
             tokio::select! {
-                () = sleep(pause) => (),
-                () = stop_requested(&mut self.stop, Stop::Gently) => {
+                () = sleep(delay) => (),
+                () = stop_requested(&mut self.stop, StopMode::Graceful) => {
                     return self.report(Change::Stopped { killed: false }).await;
                 }
             }
-            pause = (pause * 2).min(LONGEST_BACKOFF);
             restarts += 1;
         }
     }
@@ -135,19 +135,19 @@ impl ServiceRunner {
         for (phase, condition) in &mut self.after {
             tokio::select! {
                 _ = phase.wait_for(|phase| is_met(*condition, *phase)) => (),
-                () = stop_requested(&mut self.stop, Stop::Gently) => return false,
+                () = stop_requested(&mut self.stop, StopMode::Graceful) => return false,
             }
         }
-        *self.stop.borrow() == Stop::No
+        *self.stop.borrow() == StopMode::No
     }
 
     /// Runs one process until it ends.
     async fn run_process(&mut self) -> End {
-        let mut running = match Running::start(&self.unit, &self.sink, &self.launch) {
+        let mut running = match Process::start(&self.unit, &self.sink, &self.launcher) {
             Ok(running) => running,
             Err(error) => {
                 let reason = format!("cannot start: {error}");
-                return End::ByItself { reason, success: false, healthy_for: Duration::ZERO };
+                return End::Exited { reason, success: false, healthy_for: Duration::ZERO };
             }
         };
         self.report(Change::Started { pid: running.pid }).await;
@@ -156,7 +156,7 @@ impl ServiceRunner {
             tokio::select! {
                 status = running.ended() => break status,
                 change = health.change() => self.report(change).await,
-                () = stop_requested(&mut self.stop, Stop::Gently) => {
+                () = stop_requested(&mut self.stop, StopMode::Graceful) => {
                     return self.stop_process(running).await;
                 }
             }
@@ -167,16 +167,16 @@ impl ServiceRunner {
         if let Some(errors) = self.sink.take_errors().filter(|_| !success) {
             reason = format!("{reason}: {errors}");
         }
-        End::ByItself { reason, success, healthy_for: health.healthy_for() }
+        End::Exited { reason, success, healthy_for: health.healthy_for() }
     }
 
     /// Asks the process to stop, and kills it if necessary.
-    async fn stop_process(&mut self, mut running: Running) -> End {
+    async fn stop_process(&mut self, mut running: Process) -> End {
         running.terminate();
         let grace = self.unit.stop_grace_period;
         let killed = tokio::select! {
             ended = timeout(grace, running.ended()) => ended.is_err(),
-            () = stop_requested(&mut self.stop, Stop::Immediately) => true,
+            () = stop_requested(&mut self.stop, StopMode::Kill) => true,
         };
         if killed {
             running.kill();
@@ -189,7 +189,7 @@ impl ServiceRunner {
 }
 
 /// Waits for a request to stop in this way or a more urgent one.
-async fn stop_requested(stop: &mut watch::Receiver<Stop>, at_least: Stop) {
+async fn stop_requested(stop: &mut watch::Receiver<StopMode>, at_least: StopMode) {
     // An error means that the supervisor has ended.
     let _ = stop.wait_for(|stop| *stop >= at_least).await;
 }
@@ -242,10 +242,10 @@ impl<'a> HealthMonitor<'a> {
     /// Waits until the health changes. It is cancel safe.
     async fn change(&mut self) -> Change {
         loop {
-            sleep(self.pause()).await;
+            sleep(self.interval()).await;
             let (unit, certs) = (self.unit, self.client_certs.as_deref());
-            let answer = check(unit.address, certs, &unit.health_service, CHECK_TIMEOUT).await;
-            let reason = match answer {
+            let status = check(unit.address, certs, &unit.health_service, CHECK_TIMEOUT).await;
+            let reason = match status {
                 Ok(Status::Serving) => {
                     self.failed = 0;
                     if self.healthy.is_none() {
@@ -267,7 +267,7 @@ impl<'a> HealthMonitor<'a> {
     }
 
     /// Returns the time until the next check.
-    fn pause(&self) -> Duration {
+    fn interval(&self) -> Duration {
         if self.was_healthy {
             self.unit.health_interval
         } else if self.started.elapsed() < FAST_CHECK_PERIOD {

@@ -1,4 +1,4 @@
-//! The folder `.ensemble`: the supervisor's lock, its state and the logs.
+//! The directory `.ensemble`: the supervisor's lock, its state and the logs.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::net::SocketAddr;
@@ -10,17 +10,17 @@ use chassis::platform::{make_private, replace_file};
 use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
+use crate::compose::topology::STATE_DIRECTORY;
+
 /// How long `ensemble ps` may hold the lock while it checks for a supervisor.
 const CHECK_TIME: Duration = Duration::from_millis(200);
-/// Contains locks, state, logs and volumes.
-pub(crate) const NAME: &str = ".ensemble";
 const LOCK_FILE: &str = "lock";
-/// The process id of the supervisor. Windows lets nobody else read a locked file.
+/// The process id of the supervisor. On Windows, other processes cannot read a locked file.
 const PID_FILE: &str = "pid";
 const STATE_FILE: &str = "state.json";
 
 #[derive(Clone, Debug)]
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct StateDirectory(PathBuf);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct State {
@@ -44,9 +44,9 @@ pub(crate) struct ServiceState {
     pub(crate) started_unix_ms: Option<u64>,
     pub(crate) restarts: u32,
     pub(crate) state: Phase,
-    /// What `ensemble up` says about it.
+    /// The warnings that `ensemble up` prints about it.
     #[serde(default)]
-    pub(crate) notifications: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,26 +117,26 @@ impl State {
 
     /// Stopped services are ignored.
     pub(crate) fn all_healthy(&self) -> bool {
-        let is_well = |state| matches!(state, Phase::Healthy | Phase::Finished | Phase::Stopped);
-        self.services.iter().all(|service| is_well(service.state))
+        let is_ok = |state| matches!(state, Phase::Healthy | Phase::Finished | Phase::Stopped);
+        self.services.iter().all(|service| is_ok(service.state))
     }
 }
 
-impl Folder {
+impl StateDirectory {
     pub(crate) fn at(path: &Path) -> Self {
         Self(path.to_owned())
     }
 
-    /// The state folder inside this folder.
+    /// The state directory inside this directory.
     pub(crate) fn within(home: &Path) -> Self {
-        Self(home.join(NAME))
+        Self(home.join(STATE_DIRECTORY))
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Creates the folder with a `.gitignore`. Only this user can read the logs and the volumes.
+    /// Creates the directory with a `.gitignore`. Only this user can read the logs and the volumes.
     pub(crate) fn make(&self) -> Result<()> {
         let make = || {
             for private in [self.logs(), self.0.join("volumes")] {
@@ -145,7 +145,7 @@ impl Folder {
             }
             fs::write(self.0.join(".gitignore"), "*\n")
         };
-        make().with_context(|| format!("cannot make the folder {}", self.0.display()))
+        make().with_context(|| format!("cannot make the directory {}", self.0.display()))
     }
 
     pub(crate) fn logs(&self) -> PathBuf {
@@ -156,8 +156,14 @@ impl Folder {
         self.logs().join(format!("{service}.log"))
     }
 
-    /// Locks the folder and writes this process id beside the lock. Fails if another supervisor is
-    /// running. The operating system releases the lock when the file is closed or the process ends.
+    /// Returns the file with the lines typed into the shell of a system.
+    pub(crate) fn history(&self, system: &str) -> PathBuf {
+        self.0.join(format!("{system}.history"))
+    }
+
+    /// Locks the directory and writes this process id beside the lock. Fails if another supervisor
+    /// is running. The operating system releases the lock when the file is closed or the process
+    /// ends.
     pub(crate) async fn lock(&self) -> Result<File> {
         let path = self.0.join(LOCK_FILE);
         let open =
@@ -242,7 +248,7 @@ impl Folder {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    pub(crate) fn forget(&self) {
+    pub(crate) fn remove_state(&self) {
         // If this fails, the lock still shows that no supervisor is running.
         let _ = fs::remove_file(self.0.join(STATE_FILE));
     }
@@ -254,17 +260,17 @@ mod tests {
 
     #[tokio::test]
     async fn second_supervisor_is_rejected() {
-        let temporary = tempfile::tempdir().expect("a folder");
-        let folder = Folder::at(&temporary.path().join(".ensemble"));
-        folder.make().expect("made");
-        assert_eq!(folder.holder().expect("readable"), None);
-        let lock = folder.lock().await.expect("free");
-        assert_eq!(folder.holder().expect("readable"), Some(std::process::id()));
-        let error = folder.lock().await.expect_err("taken").to_string();
+        let temporary = tempfile::tempdir().expect("a directory");
+        let directory = StateDirectory::at(&temporary.path().join(".ensemble"));
+        directory.make().expect("made");
+        assert_eq!(directory.holder().expect("readable"), None);
+        let lock = directory.lock().await.expect("free");
+        assert_eq!(directory.holder().expect("readable"), Some(std::process::id()));
+        let error = directory.lock().await.expect_err("taken").to_string();
         assert!(error.contains(&format!("process {}", std::process::id())), "{error}");
         drop(lock);
-        assert_eq!(folder.holder().expect("readable"), None);
-        folder.lock().await.expect("free again");
+        assert_eq!(directory.holder().expect("readable"), None);
+        directory.lock().await.expect("free again");
     }
 
     #[test]
@@ -278,7 +284,7 @@ mod tests {
             started_unix_ms: Some(1),
             restarts: 2,
             state: Phase::Healthy,
-            notifications: Vec::new(),
+            warnings: Vec::new(),
         };
         let state = State {
             pid: 3,

@@ -1,14 +1,14 @@
-//! What `ensemble up` shows when all services are healthy.
+//! The summary that `ensemble up` prints when all services are healthy.
 
 use std::time::Duration;
 
 use command::{Colour, Commands, Table, is_of_system, paint};
 
-use crate::supervisor::state::{Folder, ServiceState, State};
+use crate::supervisor::state::{ServiceState, State, StateDirectory};
 use crate::terminal::time::short;
 
 /// Formats the message for healthy services: their addresses, and commands to try next.
-pub(crate) fn welcome(state: &State, took: Duration, folder: &Folder) -> String {
+pub(crate) fn summary(state: &State, took: Duration, directory: &StateDirectory) -> String {
     let mut table = Table::new(["SERVICE", "ROLE", "ADDRESS", "PID"]);
     for ServiceState { service, role, address, pid, .. } in &state.services {
         let pid = pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
@@ -24,13 +24,12 @@ pub(crate) fn welcome(state: &State, took: Duration, folder: &Folder) -> String 
     let headline = paint(Colour::Green, headline);
     let page = page(state)
         .map_or_else(String::new, |page| format!("Console: {}\n", paint(Colour::Green, page)));
-    let notifications = state.services.iter().flat_map(|service| &service.notifications);
-    let notifications: String =
-        notifications.map(|notification| paint(Colour::Yellow, notification) + "\n").collect();
-    let logs = folder.logs();
+    let warnings = state.services.iter().flat_map(|service| &service.warnings);
+    let warnings: String = warnings.map(|warning| paint(Colour::Yellow, warning) + "\n").collect();
+    let logs = directory.logs();
     let logs = logs.display();
     let next = suggestions(state).join("\n  ");
-    format!("\n{headline}\n\n{table}\n\n{page}{notifications}Logs: {logs}\nTry next:\n  {next}\n")
+    format!("\n{headline}\n\n{table}\n\n{page}{warnings}Logs: {logs}\nTry next:\n  {next}\n")
 }
 
 /// Returns the URL of the console.

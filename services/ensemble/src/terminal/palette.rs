@@ -22,10 +22,10 @@ pub(crate) struct Palette {
 impl Palette {
     /// Enables colours if standard output is a terminal and `NO_COLOR` is not set.
     pub(crate) fn of_stdout(environment: &Environment) -> Self {
-        let refused = environment.get("NO_COLOR").is_some_and(|value| !value.is_empty());
+        let is_disabled = environment.get("NO_COLOR").is_some_and(|value| !value.is_empty());
         // Needed on Windows alone.
         let _ = enable_ansi_colors();
-        Self { has_colours: std::io::stdout().is_terminal() && !refused }
+        Self { has_colours: std::io::stdout().is_terminal() && !is_disabled }
     }
 
     /// Removes the colours from a text if they are disabled.

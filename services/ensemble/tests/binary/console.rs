@@ -357,8 +357,8 @@ fn browsers_without_certificate_reach_only_the_page() {
 
 pub(crate) fn assert_demands_certificate(site: &Site, port: u16) {
     let server = Console { address: format!("127.0.0.1:{port}"), tls: Some(browser(site)) };
-    let mut stranger = server.connect();
-    let asked = stranger.write_all(b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n");
-    let refused = asked.and_then(|()| stranger.read(&mut [0]));
+    let mut anonymous = server.connect();
+    let asked = anonymous.write_all(b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n");
+    let refused = asked.and_then(|()| anonymous.read(&mut [0]));
     assert!(refused.is_err(), "accepted without a certificate: {refused:?}");
 }

@@ -27,12 +27,12 @@ fn keeps_its_word(system: &str) {
     let site = Site::new();
     let text = site.succeed(&["test", system, "--for", "3s", "--seed", "1"]);
     assert!(text.contains(&format!("{system} keeps its word")), "{text}");
-    let folder = site.path().join(".ensemble/test").join(system);
-    let history = fs::read_to_string(folder.join("history.jsonl")).expect("a history");
+    let directory = site.path().join(".ensemble/test").join(system);
+    let history = fs::read_to_string(directory.join("history.jsonl")).expect("a history");
     let calls = history.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
     let mut answered = calls.filter(|call| call.get("answered").is_some());
     assert!(answered.next().is_some(), "no answers: {text}");
-    let report = fs::read_to_string(folder.join("report.html")).expect("a report");
+    let report = fs::read_to_string(directory.join("report.html")).expect("a report");
     assert!(!report.contains("src=") && !report.contains("<link"), "it needs other files");
 }
 
@@ -65,7 +65,7 @@ fn broken_rule_is_explained() {
 }
 
 #[test]
-fn files_of_the_user_in_the_output_folder_are_kept() {
+fn files_of_the_user_in_the_output_directory_are_kept() {
     let site = Site::empty();
     fs::create_dir(site.path().join("site")).expect("made");
     site.write("site/index.html", "mine");

@@ -114,7 +114,7 @@ fn only_partial_results_are_marked_as_incomplete() {
 }
 
 #[test]
-fn commands_with_addresses_work_in_any_folder() {
+fn commands_with_addresses_work_in_any_directory() {
     let (running, mut site) = (start_patiently(), Site::empty());
     let address = format!("127.0.0.1:{}", running.ports[0]);
     let forward = ["overlay", "forward", "--at", &address, "hello"];

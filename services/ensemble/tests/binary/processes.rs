@@ -101,9 +101,8 @@ fn restart_policy_limits_restarts() {
     );
     for (what, times) in [
         ("first exited with 1: fatal error reason=/nowhere/tls.crt: No such file", 3),
-        ("restarting in 100 ms", 1),
-        ("restarting in 200 ms", 1),
-        ("its restart policy ends here", 1),
+        ("restarting in ", 2),
+        ("its restart policy does not restart it", 1),
     ] {
         assert_eq!(output.matches(what).count(), times, "{what} in {output}");
     }

@@ -46,7 +46,7 @@ fn stopped_service_stays_down_until_start() {
     });
     site.wait_until_healthy();
     let logs = site.succeed(&["logs", "ensemble"]);
-    assert!(logs.contains("pink was killed by signal 9; restarting in 100 ms"), "{logs}");
+    assert!(logs.contains("pink was killed by signal 9; restarting in "), "{logs}");
     assert!(logs.contains("pink is healthy again"), "{logs}");
     let after = site.pids();
     assert_ne!(started["pink"], after["pink"]);
@@ -89,7 +89,7 @@ fn up_adds_services_to_a_running_topology() {
 }
 
 #[test]
-fn down_names_a_topology_in_another_folder() {
+fn down_names_a_topology_in_another_directory() {
     let (mut site, mut other) = (two_profiles(), Site::new());
     let registry = site.path().display().to_string();
     other.variables.push(("XDG_RUNTIME_DIR".to_owned(), registry.clone()));

@@ -1,4 +1,4 @@
-//! A temporary folder with a copy of the topology, on its own ports, for one test.
+//! A temporary directory with a copy of the topology, on its own ports, for one test.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,9 +18,9 @@ const DEADLINE: Duration = Duration::from_secs(240);
 pub(crate) const SERVICES: [&str; 6] =
     ["overlay-a", "overlay-b", "overlay-c", "overlay-d", "overlay-e", "overlay-f"];
 
-/// The folder and its processes. They are stopped on drop.
+/// The directory and its processes. They are stopped on drop.
 pub(crate) struct Site {
-    folder: TempDir,
+    directory: TempDir,
     /// Additional variables for every command.
     pub(crate) variables: Vec<(String, String)>,
     /// The ports of A to F.
@@ -72,21 +72,21 @@ pub(crate) fn free_ports(count: usize) -> Vec<u16> {
 }
 
 impl Site {
-    /// A folder with the compose file and the files that it mounts.
+    /// A directory with the compose file and the files that it mounts.
     pub(crate) fn new() -> Self {
         let site = Self::empty();
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mounted = catalog::FILES.iter().map(|(path, _)| *path);
         for path in ["compose.yaml", ".env"].into_iter().chain(mounted) {
             let to = site.path().join(path);
-            fs::create_dir_all(to.parent().expect("a folder")).expect("made");
+            fs::create_dir_all(to.parent().expect("a directory")).expect("made");
             fs::copy(root.join(path), to).expect("copied");
         }
         site
     }
 
     pub(crate) fn empty() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut ports = free_ports(SERVICES.len() + 2);
         let console = [ports.remove(0), ports.remove(0)];
         // Stopped services get unused ports, so that no service of another test is found there.
@@ -95,11 +95,11 @@ impl Site {
         let names = names.chain(["CHORD_REGISTRY_PORT".to_owned()]).collect::<Vec<_>>();
         let others = free_ports(names.len());
         let variables = names.into_iter().zip(others.iter().map(u16::to_string)).collect();
-        Self { folder, variables, ports, console, children: Vec::new() }
+        Self { directory, variables, ports, console, children: Vec::new() }
     }
 
     pub(crate) fn path(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
@@ -179,7 +179,7 @@ impl Site {
         eventually("all services are healthy", || {
             if let Some(child) = self.children.last_mut() {
                 let ended = child.try_wait().expect("a child process");
-                let output = fs::read_to_string(self.folder.path().join("output"));
+                let output = fs::read_to_string(self.directory.path().join("output"));
                 assert!(ended.is_none(), "{ended:?}: {output:?}");
             }
             let ps = self.ps();

@@ -172,7 +172,7 @@ fn take_screenshot(page: &Page, name: &str, (width, height): (u32, u32)) {
     let path = page.screenshot(name);
     page.resize(width, height);
     if name == "overview-360-light" {
-        println!("screenshots are in {}", path.parent().expect("a folder").display());
+        println!("screenshots are in {}", path.parent().expect("a directory").display());
     }
 }
 

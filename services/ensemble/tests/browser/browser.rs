@@ -24,7 +24,7 @@ pub(crate) struct Page {
     address: String,
     session: String,
     /// The browser profile and the downloads.
-    folder: TempDir,
+    directory: TempDir,
     /// Texts of errors in the browser's log that the test expects.
     pub(crate) allowed_errors: Vec<&'static str>,
 }
@@ -45,7 +45,7 @@ impl Page {
     }
 
     fn try_start() -> Result<Self, String> {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         // Chromium gets the same process group, so that both can be killed.
@@ -57,7 +57,8 @@ impl Page {
         let address = format!("127.0.0.1:{}", port.as_deref().unwrap_or_default());
         // From here on, an error drops the browser and stops the driver.
         let (session, allowed_errors) = (String::new(), Vec::new());
-        let mut page = Self { driver, _output: output, address, session, folder, allowed_errors };
+        let mut page =
+            Self { driver, _output: output, address, session, directory, allowed_errors };
         port.ok_or("chromedriver did not print its port")?;
         let session = page.try_post("", &page.capabilities());
         let session = session.map_err(|error| error.message)?;
@@ -67,7 +68,7 @@ impl Page {
     }
 
     fn capabilities(&self) -> Value {
-        let profile = self.folder.path().join("profile");
+        let profile = self.directory.path().join("profile");
         let profile = format!("--user-data-dir={}", profile.display());
         json!({ "capabilities": { "alwaysMatch": {
             "browserName": "chrome",
@@ -76,13 +77,13 @@ impl Page {
             "goog:chromeOptions": {
                 "args": ["--headless=new", "--no-sandbox", "--disable-gpu",
                     "--disable-dev-shm-usage", "--window-size=1400,900", profile],
-                "prefs": { "download.default_directory": self.folder.path() },
+                "prefs": { "download.default_directory": self.directory.path() },
             },
         } } })
     }
 
     pub(crate) fn downloads(&self) -> &std::path::Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     /// Sends a command that may fail.

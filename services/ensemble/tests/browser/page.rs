@@ -41,8 +41,8 @@ impl Page {
         self.chromium("Network.clearBrowserCookies", &json!({}));
         self.chromium("Emulation.clearDeviceMetricsOverride", &json!({}));
         self.chromium("Emulation.setEmulatedMedia", &json!({ "features": [] }));
-        for file in fs::read_dir(self.downloads()).expect("a folder").flatten() {
-            // This keeps the profile, because it is a folder.
+        for file in fs::read_dir(self.downloads()).expect("a directory").flatten() {
+            // This keeps the profile, because it is a directory.
             let _ = fs::remove_file(file.path());
         }
         self.take_errors();
@@ -162,7 +162,7 @@ impl Page {
     /// Waits until a JSON file with this prefix is downloaded. Returns its path and its text.
     pub(crate) fn downloaded(&self, prefix: &str) -> (PathBuf, String) {
         eventually("the file is downloaded", || {
-            let files = fs::read_dir(self.downloads()).expect("a folder").flatten();
+            let files = fs::read_dir(self.downloads()).expect("a directory").flatten();
             let path = files.map(|file| file.path()).find(|path| {
                 let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
                 name.starts_with(prefix) && name.ends_with(".json")
@@ -217,9 +217,9 @@ impl Page {
     }
 
     pub(crate) fn screenshot(&self, name: &str) -> PathBuf {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("page");
-        fs::create_dir_all(&folder).expect("a folder");
-        let path = folder.join(format!("{name}.png"));
+        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("page");
+        fs::create_dir_all(&directory).expect("a directory");
+        let path = directory.join(format!("{name}.png"));
         let parameters = json!({ "format": "png", "optimizeForSpeed": true });
         let shot = self.chromium("Page.captureScreenshot", &parameters);
         let bytes = BASE64_STANDARD.decode(shot["data"].as_str().expect("text")).expect("base64");

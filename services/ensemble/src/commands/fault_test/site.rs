@@ -17,16 +17,17 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::Context;
-use crate::commands::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
 use crate::commands::system::frontend::Terminal;
+use crate::commands::up::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
 use crate::compose::embedded;
+use crate::compose::plan::Unit;
 use crate::compose::settings::Conflict;
-use crate::compose::topology::{Selection, Unit};
+use crate::compose::topology::Selection;
 use crate::supervisor::Supervisor;
-use crate::supervisor::child::Launch;
+use crate::supervisor::child::Launcher;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::preflight;
-use crate::supervisor::state::{Folder, Phase, State};
+use crate::supervisor::state::{Phase, State, StateDirectory};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,10 +38,10 @@ const PORTS: Range<u16> = 22_000..32_000;
 /// The number of ports for one proof.
 const BLOCK: u16 = 200;
 
-/// The folders with the data of each service.
+/// The directories with the data of each service.
 pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
 
-/// Starts a system on free ports in an empty folder, does some work with it, and stops it.
+/// Starts a system on free ports in an empty directory, does some work with it, and stops it.
 pub(super) async fn with_topology<T>(
     system: &str,
     home: &Path,
@@ -49,7 +50,7 @@ pub(super) async fn with_topology<T>(
 ) -> Result<T> {
     let (_claim, ports) = claim_ports()?;
     let context = prepare(home, context, ports)?;
-    let (topology, folder) = (context.topology()?, context.folder()?);
+    let (topology, directory) = (context.topology()?, context.directory()?);
     let selection = Selection { profiles: vec![system.to_owned()], ..Selection::default() };
     let mut plan = topology.plan(&selection, &context.environment)?;
     plan.units.retain(|unit| is_of_system(unit.role.name, system));
@@ -57,16 +58,16 @@ pub(super) async fn with_topology<T>(
         eprintln!("ensemble: {warning}");
     }
     let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
-    folder.make()?;
-    let lock = folder.lock().await?;
+    directory.make()?;
+    let lock = directory.lock().await?;
     preflight::check(&plan, None, Duration::ZERO).await?;
     let started = Instant::now();
     let supervisor = Supervisor {
         plan,
         host: None,
-        folder: folder.clone(),
+        directory: directory.clone(),
         lock,
-        launch: Launch::new(&topology.folder)?,
+        launcher: Launcher::new(&topology.directory)?,
         client_certs: None,
         palette: context.palette,
         background: true,
@@ -74,7 +75,7 @@ pub(super) async fn with_topology<T>(
     };
     let (stop, stops) = mpsc::channel(1);
     let work = async {
-        let healthy = wait_until_healthy(started, DEFAULT_TIMEOUT_S, || folder.read());
+        let healthy = wait_until_healthy(started, DEFAULT_TIMEOUT_S, || directory.read());
         let result = match healthy.await {
             Ok(_) => work(&context, volumes).await,
             Err(error) => Err(error),
@@ -89,7 +90,7 @@ pub(super) async fn with_topology<T>(
     Ok(result)
 }
 
-/// Writes the topology to an empty folder, and gives it these ports.
+/// Writes the topology to an empty directory, and gives it these ports.
 fn prepare(home: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> Result<Context> {
     let (file, palette) = (Some(home.join(COMPOSE)), context.palette);
     let mut environment = context.environment.clone();
@@ -104,8 +105,8 @@ fn prepare(home: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> 
     environment.set("TASKS_TOKEN", chassis::secret());
     let context = Context { file, environment, palette };
     ensure!(
-        context.folder()?.holder()?.is_none(),
-        "another proof is running in {}; choose another folder with --output",
+        context.directory()?.holder()?.is_none(),
+        "another proof is running in {}; choose another directory with --output",
         home.display()
     );
     if home.exists() {
@@ -139,7 +140,7 @@ fn claim_ports() -> Result<(TcpListener, impl Iterator<Item = u16>)> {
 /// The processes of a running topology.
 pub(super) struct Processes {
     system: String,
-    folder: Folder,
+    directory: StateDirectory,
     terminal: Arc<Terminal>,
     /// Empty for a topology that the user has started, whose data must not be deleted.
     volumes: Volumes,
@@ -152,7 +153,7 @@ impl Processes {
             !terminal.nodes(system).is_empty(),
             "{system} is not running; start it with `ensemble up {system}`"
         );
-        Ok(Self { system: system.to_owned(), folder: context.folder()?, terminal, volumes })
+        Ok(Self { system: system.to_owned(), directory: context.directory()?, terminal, volumes })
     }
 
     /// Checks that the nodes run and accept faults of these kinds.
@@ -180,7 +181,7 @@ impl Processes {
 
     /// The id of a process that `ensemble up` has started.
     fn process(&self, service: &str) -> Option<u32> {
-        self.folder.running().ok().flatten()?.service(service)?.pid
+        self.directory.running().ok().flatten()?.service(service)?.pid
     }
 }
 
@@ -194,22 +195,22 @@ impl Cluster for Processes {
     }
 
     fn wipe(&self, service: &str) -> Work {
-        let (folder, volumes) = (self.folder.clone(), self.volumes.get(service).cloned());
+        let (directory, volumes) = (self.directory.clone(), self.volumes.get(service).cloned());
         let service = service.to_owned();
         Box::pin(async move {
             let volumes = volumes.context("the data of a running topology is not deleted")?;
-            control::send(&folder, &Request::Stop(vec![service.clone()])).await?;
+            control::send(&directory, &Request::Stop(vec![service.clone()])).await?;
             let is_stopped = |state: &State| {
                 state.service(&service).is_some_and(|service| service.state == Phase::Stopped)
             };
-            while !is_stopped(&folder.running()?.context("the processes have ended")?) {
+            while !is_stopped(&directory.running()?.context("the processes have ended")?) {
                 sleep(POLL_INTERVAL).await;
             }
             for volume in volumes {
                 fs::remove_dir_all(&volume)?;
                 fs::create_dir_all(&volume)?;
             }
-            Ok(control::send(&folder, &Request::Start(vec![service.clone()])).await?)
+            Ok(control::send(&directory, &Request::Start(vec![service.clone()])).await?)
         })
     }
 }

@@ -43,8 +43,8 @@ pub(super) struct Options {
     /// The deadline of a request in seconds, including retries [default: 5; none for a lock]
     #[arg(long, global = true, value_name = "SECONDS")]
     timeout: Option<f64>,
-    /// The folder of tls.crt, tls.key and ca.crt [default: that of the running nodes]
-    #[arg(long, global = true, value_name = "FOLDER")]
+    /// The directory of tls.crt, tls.key and ca.crt [default: that of the running nodes]
+    #[arg(long, global = true, value_name = "DIRECTORY")]
     certs: Option<PathBuf>,
     /// Print JSON, one object per line
     #[arg(long, global = true, conflicts_with = "value")]
@@ -110,7 +110,7 @@ impl Terminal {
             ensure!((0.01..=3600.0).contains(&seconds), "--timeout {seconds}: use 0.01 to 3600");
         }
         options.endpoints.iter().try_for_each(|address| check_address(address))?;
-        let state = context.folder()?.running()?;
+        let state = context.directory()?.running()?;
         let running = state.as_ref().and_then(|state| state.client_certs.as_deref());
         let tls = options.certs.as_deref().or(running).map(Tls::read).transpose()?;
         let profiles = vec![system.to_owned()];

@@ -1,31 +1,35 @@
 //! `ensemble SYSTEM shell`: runs commands from standard input, one per line.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use command::Commands;
 
 use super::frontend::{INTERRUPTED, Options, Terminal};
 use super::words::split_line;
+use crate::terminal::line_reader::LineReader;
 
 /// Runs commands until `exit` or the end of the input. Returns the exit code.
 pub(super) async fn run(
     commands: &'static Commands,
     terminal: Terminal,
     options: &Options,
+    history_file: PathBuf,
 ) -> io::Result<u8> {
     let mut definition = commands.definition().no_binary_name(true).disable_help_flag(true);
     // Passes the global options on to the subcommands, where `split_line` looks for them.
     definition.build();
     let mut terminal = Arc::new(terminal.in_shell());
     let (mut prompt, mut code) = (definition.get_name().to_owned(), 0);
-    // Ctrl-C cuts a script short. A person uses it to end a command, or to leave.
-    let is_script = !io::stdin().is_terminal();
+    let reader = LineReader::new(history_file)?;
+    // Ctrl-C aborts a script. A person uses it to end a command, or to leave.
+    let is_script = !reader.is_interactive();
     loop {
         let line = tokio::select! {
-            line = read_line(&prompt) => line?,
+            line = reader.read(&prompt) => line?,
             // After the first command, Ctrl-C no longer ends the process automatically.
-            _ = tokio::signal::ctrl_c() => return Ok(if is_script { INTERRUPTED } else { code }),
+            _ = tokio::signal::ctrl_c(), if is_script => return Ok(INTERRUPTED),
         };
         let Some(line) = line else { return Ok(code) };
         let words = match split_line(&definition, &line) {
@@ -39,7 +43,7 @@ pub(super) async fn run(
         match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             [] => continue,
             ["exit" | "quit"] => return Ok(code),
-            // Some old clients write the port as a separate word.
+            // Some legacy clients write the port as a separate word.
             ["connect", ref address @ ..] if !address.is_empty() => {
                 let address = address.join(":");
                 let busy = || io::Error::other("a command is still running");
@@ -63,15 +67,4 @@ pub(super) async fn run(
             _ => code = 1,
         }
     }
-}
-
-/// Reads the next line, with a prompt if standard input is a terminal.
-async fn read_line(prompt: &str) -> io::Result<Option<String>> {
-    if io::stdin().is_terminal() {
-        let mut out = io::stdout().lock();
-        write!(out, "{prompt}> ")?;
-        out.flush()?;
-    }
-    // A separate thread reads, so that connections are kept alive meanwhile.
-    tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await?
 }

@@ -11,7 +11,7 @@ use clap::{Arg, Command};
 
 /// The name of the argument that takes the rest of the line.
 const TEXT: &str = "text";
-/// Opening and closing quotes. The course's handouts have the typographic ones.
+/// Opening and closing quotes. Examples copied from a web page often have the typographic ones.
 const QUOTES: [(char, char); 3] = [('"', '"'), ('\'', '\''), ('“', '”')];
 
 struct Word {

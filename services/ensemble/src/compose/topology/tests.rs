@@ -1,6 +1,8 @@
 //! Tests of the plans for the repository's compose file and for invalid files.
 
 use super::*;
+use crate::compose::file::Restart;
+use crate::compose::interpolate::VariableUse;
 use crate::compose::settings::Conflict;
 
 fn environment(pairs: &[(&str, &str)]) -> Environment {
@@ -28,7 +30,7 @@ fn profiles(names: &[&str]) -> Selection {
     }
 }
 
-fn refusal(topology: &Topology, selection: &Selection) -> String {
+fn plan_error(topology: &Topology, selection: &Selection) -> String {
     let plan = topology.plan(selection, &environment(&[]));
     format!("{:#}", plan.err().expect("refused"))
 }
@@ -91,7 +93,7 @@ fn overlay_has_six_roles_and_the_console() {
         assert!(!unit.environment.contains_key(absent), "{absent}");
     }
     assert_ne!(unit.restart, Restart::No);
-    let moved = Use { variable: "OVERLAY_F_PORT".to_owned(), value: "40006".to_owned() };
+    let moved = VariableUse { variable: "OVERLAY_F_PORT".to_owned(), value: "40006".to_owned() };
     assert!(plan.units[6].uses.contains(&moved));
 }
 
@@ -99,7 +101,7 @@ fn overlay_has_six_roles_and_the_console() {
 fn raft_has_five_nodes_with_separate_volumes() {
     let caller = environment(&[("RAFT_5_PORT", "40005")]);
     let plan = repository_topology(&caller).plan(&profiles(&["raft"]), &caller).expect("a plan");
-    let volumes = repository().join(STATE_FOLDER).join("volumes");
+    let volumes = repository().join(STATE_DIRECTORY).join("volumes");
     let members = "1=127.0.0.1:50071, 2=127.0.0.1:50072, 3=127.0.0.1:50073, 4=127.0.0.1:50074, \
                    5=127.0.0.1:40005";
     let ports = [50071, 50072, 50073, 50074, 40005];
@@ -143,10 +145,11 @@ fn host_selects_three_roles_with_real_addresses() {
     assert_eq!(plan.units[1].environment[spans], "http://127.0.0.1:4317");
     assert_eq!(topology.host_address(1).expect("a host"), "10.1.1.1");
     let selection = Selection { host: Some(3), ..Selection::default() };
-    let error = refusal(&topology, &selection);
+    let error = plan_error(&topology, &selection);
     assert_eq!(error, "compose.yaml has no service host-3: its hosts are 1, 2");
     let profiles = vec!["raft".to_owned()];
-    let error = refusal(&topology, &Selection { profiles, host: Some(1), ..Selection::default() });
+    let error =
+        plan_error(&topology, &Selection { profiles, host: Some(1), ..Selection::default() });
     assert!(error.contains("nothing to run"), "{error}");
 }
 
@@ -260,24 +263,24 @@ const TWO_PROFILES: &str = "services:\n\
 #[test]
 fn unknown_profile_error_lists_known_ones() {
     let topology = repository_topology(&environment(&[]));
-    let error = refusal(&topology, &profiles(&["overlai"]));
+    let error = plan_error(&topology, &profiles(&["overlai"]));
     assert!(
         error.starts_with("compose.yaml has no profile overlai: did you mean overlay?"),
         "{error}"
     );
-    let error = refusal(&parse(TWO_PROFILES), &profiles(&["nothing"]));
+    let error = plan_error(&parse(TWO_PROFILES), &profiles(&["nothing"]));
     assert!(error.contains("use one of overlay, p"), "{error}");
 }
 
 #[test]
 fn services_with_profiles_need_a_selection() {
-    let error = refusal(&parse(TWO_PROFILES), &Selection::default());
+    let error = plan_error(&parse(TWO_PROFILES), &Selection::default());
     assert!(error.contains("nothing to run; choose one of its profiles overlay, p"), "{error}");
 }
 
 #[test]
 fn unknown_role_error_names_the_service() {
-    let error = refusal(&parse(TWO_PROFILES), &profiles(&["p"]));
+    let error = plan_error(&parse(TWO_PROFILES), &profiles(&["p"]));
     let expected = "compose.yaml: service a: there is no role rol; use one of host, ";
     assert!(error.starts_with(expected), "{error}");
 }

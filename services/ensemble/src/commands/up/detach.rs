@@ -10,12 +10,12 @@ use chassis::platform;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use super::Context;
-use super::up::Arguments;
+use super::Arguments;
+use crate::commands::Context;
 use crate::supervisor::SUPERVISOR_NAME;
 use crate::supervisor::output::LogFile;
-use crate::supervisor::state::{Folder, State};
-use crate::supervisor::summary::welcome;
+use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::summary::summary;
 
 /// The default of `--timeout` in seconds.
 pub(crate) const DEFAULT_TIMEOUT_S: u64 = 60;
@@ -26,10 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) async fn run(
     arguments: &Arguments,
     context: &Context,
-    folder: &Folder,
+    directory: &StateDirectory,
 ) -> Result<ExitCode> {
     let started = Instant::now();
-    let log = folder.log(SUPERVISOR_NAME);
+    let log = directory.log(SUPERVISOR_NAME);
     drop(LogFile::open(log.clone())?);
     let output = OpenOptions::new().append(true).open(&log)?;
     let before = output.metadata()?.len();
@@ -50,13 +50,13 @@ pub(crate) async fn run(
             bail!(reason(&String::from_utf8_lossy(printed)).unwrap_or_else(|| status.to_string()));
         }
         // It may be that of the last supervisor.
-        let state = folder.read()?.filter(|state| Some(state.pid) == child.id());
+        let state = directory.read()?.filter(|state| Some(state.pid) == child.id());
         let is_late = started.elapsed() >= Duration::from_secs(arguments.timeout);
         ensure!(state.is_some() || !is_late, "the supervisor did not start; see {}", log.display());
         Ok(state)
     };
     let state = wait_until_healthy(started, arguments.timeout, state).await?;
-    let text = context.palette.apply(welcome(&state, started.elapsed(), folder));
+    let text = context.palette.apply(summary(&state, started.elapsed(), directory));
     writeln!(io::stdout(), "{text}\nstop it with `ensemble down`")?;
     Ok(ExitCode::SUCCESS)
 }

@@ -10,14 +10,15 @@ use chassis::platform::StopSignals;
 use chassis::{CommonSettings, Settings as _};
 use tokio::time::{Instant, sleep};
 
-use super::up::{self, Arguments};
-use super::{Context, detach, logs};
-use crate::compose::topology::{Selection, Topology, Unit};
+use super::{Arguments, detach};
+use crate::commands::{Context, logs};
+use crate::compose::plan::Unit;
+use crate::compose::topology::{Selection, Topology};
 use crate::supervisor::control::{self, Request, Setting};
 use crate::supervisor::preflight;
-use crate::supervisor::state::{Folder, State};
+use crate::supervisor::state::{State, StateDirectory};
 use crate::supervisor::stop_signals;
-use crate::supervisor::summary::welcome;
+use crate::supervisor::summary::summary;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new supervisor may take to write its state.
@@ -29,10 +30,10 @@ pub(crate) async fn run(
     arguments: &Arguments,
     context: &Context,
     topology: &Topology,
-    folder: &Folder,
+    directory: &StateDirectory,
     mut selection: Selection,
 ) -> Result<ExitCode> {
-    let state = running(folder).await?;
+    let state = running(directory).await?;
     let own_certs = state.client_certs.as_deref().and_then(Path::parent);
     ensure!(
         arguments.host == state.host
@@ -41,10 +42,10 @@ pub(crate) async fn run(
          `ensemble down`"
     );
     selection.certs = own_certs.map(Path::to_owned);
-    let mut plan = up::plan(topology, &selection, context)?;
+    let mut plan = super::plan(topology, &selection, context)?;
     let runs = |name: &str| state.service(name).is_some_and(|known| !known.state.is_over());
     let running: Vec<_> = plan.units.extract_if(.., |unit| runs(&unit.service)).collect();
-    check_settings(folder, &running, plan.units.is_empty()).await?;
+    check_settings(directory, &running, plan.units.is_empty()).await?;
     if plan.units.is_empty() {
         let profiles = plan.profiles.join(", ");
         writeln!(io::stdout(), "{profiles} is already running; see `ensemble ps`")?;
@@ -54,14 +55,18 @@ pub(crate) async fn run(
     let names = plan.units.iter().map(|unit| unit.service.clone()).collect();
     let signals = stop_signals()?;
     let request = Request::Add { profiles: plan.profiles, units: plan.units };
-    control::send(folder, &request).await?;
-    let added = Added { folder, names, context, started: Instant::now() };
+    control::send(directory, &request).await?;
+    let added = AddedServices { directory, names, context, started: Instant::now() };
     if arguments.detach { added.wait(arguments.timeout).await } else { added.follow(signals).await }
 }
 
 /// Fails if services that are running lack a setting that the user has set now. A setting that all
 /// roles share is meant for the new services, unless there are none.
-async fn check_settings(folder: &Folder, running: &[Unit], adds_nothing: bool) -> Result<()> {
+async fn check_settings(
+    directory: &StateDirectory,
+    running: &[Unit],
+    adds_nothing: bool,
+) -> Result<()> {
     let mut expected = Vec::new();
     for Unit { service, environment, user_settings, .. } in running {
         let names = user_settings.iter();
@@ -73,15 +78,15 @@ async fn check_settings(folder: &Folder, running: &[Unit], adds_nothing: bool) -
     if expected.is_empty() {
         Ok(())
     } else {
-        control::send(folder, &Request::Expect(expected)).await
+        control::send(directory, &Request::CheckSettings(expected)).await
     }
 }
 
 /// Waits for the state of a supervisor that may have just started.
-async fn running(folder: &Folder) -> Result<State> {
+async fn running(directory: &StateDirectory) -> Result<State> {
     let started = Instant::now();
     loop {
-        if let Some(state) = folder.running()? {
+        if let Some(state) = directory.running()? {
             return Ok(state);
         }
         ensure!(
@@ -92,44 +97,45 @@ async fn running(folder: &Folder) -> Result<State> {
     }
 }
 
-struct Added<'a> {
-    folder: &'a Folder,
+/// The services that this command has added.
+struct AddedServices<'a> {
+    directory: &'a StateDirectory,
     names: Vec<String>,
     context: &'a Context,
     started: Instant,
 }
 
-impl Added<'_> {
+impl AddedServices<'_> {
     /// Returns the state of the services, or `None` if the supervisor has ended.
     fn state(&self) -> Result<Option<State>> {
-        Ok(self.folder.running()?.map(|state| state.only(&self.names)))
+        Ok(self.directory.running()?.map(|state| state.only(&self.names)))
     }
 
-    fn welcome(&self, state: &State) -> io::Result<()> {
-        let text = welcome(state, self.started.elapsed(), self.folder);
+    fn print_summary(&self, state: &State) -> io::Result<()> {
+        let text = summary(state, self.started.elapsed(), self.directory);
         writeln!(io::stdout(), "{}", self.context.palette.apply(text))
     }
 
     async fn wait(&self, seconds: u64) -> Result<ExitCode> {
         let state = || self.state()?.context("the topology has stopped").map(Some);
         let state = detach::wait_until_healthy(self.started, seconds, state).await?;
-        self.welcome(&state)?;
+        self.print_summary(&state)?;
         Ok(ExitCode::SUCCESS)
     }
 
     /// Shows the logs until the services have ended. Ctrl-C stops them.
     async fn follow(&self, mut signals: StopSignals) -> Result<ExitCode> {
         let palette = self.context.palette;
-        let mut logs = logs::open(self.folder, &self.names)?;
+        let mut logs = logs::open(self.directory, &self.names)?;
         for log in &mut logs {
             // Skips the lines of earlier processes.
             log.unread()?;
         }
-        let mut welcomed = false;
+        let mut is_summary_shown = false;
         loop {
             tokio::select! {
                 _ = signals.next() => {
-                    control::send(self.folder, &Request::Stop(self.names.clone())).await?;
+                    control::send(self.directory, &Request::Stop(self.names.clone())).await?;
                 }
                 () = sleep(POLL_INTERVAL) => (),
             }
@@ -143,9 +149,9 @@ impl Added<'_> {
             if state.services.iter().all(|service| service.state.is_over()) {
                 return Ok(ExitCode::SUCCESS);
             }
-            if !welcomed && state.all_healthy() {
-                self.welcome(&state)?;
-                welcomed = true;
+            if !is_summary_shown && state.all_healthy() {
+                self.print_summary(&state)?;
+                is_summary_shown = true;
             }
         }
     }

@@ -1,9 +1,9 @@
-//! The settings of a topology that decide who gets in.
+//! The settings of a topology that control access.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::compose::topology::{MountedPath, Unit};
+use crate::compose::plan::{MountedPath, Unit};
 
 /// Variables and their values.
 type Settings = BTreeMap<String, String>;
@@ -27,10 +27,10 @@ pub(crate) fn remove_generated_tokens(settings: &mut Settings, mounts: &[(String
     settings.retain(|name, value| !(name.ends_with("_TOKEN_FILE") && is_in_volume(value)));
 }
 
-/// Returns what the user should know about a service, such as who can use it.
-pub(crate) fn notifications(unit: &Unit) -> Vec<String> {
+/// Returns the warnings about a service, such as that every local user can use it.
+pub(crate) fn warnings(unit: &Unit) -> Vec<String> {
     let settings = unit.environment.clone().into_iter().collect();
     let of_systems =
-        catalog::NOTICES.iter().flat_map(|notifications| notifications(unit.role.name, &settings));
+        catalog::NOTICES.iter().flat_map(|warnings| warnings(unit.role.name, &settings));
     of_systems.chain(console::notifications(unit.role.name, &settings)).map(str::to_owned).collect()
 }

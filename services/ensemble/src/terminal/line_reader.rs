@@ -1,0 +1,62 @@
+//! Reads lines from standard input: with editing and history in a terminal, and plainly otherwise.
+
+use std::io::{self, IsTerminal as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use rustyline::error::ReadlineError;
+use rustyline::{Config, DefaultEditor};
+use tokio::task::spawn_blocking;
+
+/// The number of lines in the history.
+const HISTORY_LIMIT: usize = 1_000;
+
+pub(crate) struct LineReader {
+    /// `None` if standard input is a file or a pipe.
+    editor: Option<Arc<Mutex<DefaultEditor>>>,
+    history_file: PathBuf,
+}
+
+impl LineReader {
+    /// The history is stored in `history_file`, if its directory exists. A line that begins with a
+    /// space is not stored.
+    pub(crate) fn new(history_file: PathBuf) -> io::Result<Self> {
+        let open = || {
+            let config = Config::builder().max_history_size(HISTORY_LIMIT)?;
+            let config = config.history_ignore_space(true).auto_add_history(true).build();
+            let mut editor = DefaultEditor::with_config(config)?;
+            // The file does not exist before the first line.
+            let _ = editor.load_history(&history_file);
+            Ok::<_, ReadlineError>(Arc::new(Mutex::new(editor)))
+        };
+        let editor = io::stdin().is_terminal().then(open).transpose().map_err(io::Error::other)?;
+        Ok(Self { editor, history_file })
+    }
+
+    pub(crate) fn is_interactive(&self) -> bool {
+        self.editor.is_some()
+    }
+
+    /// Returns the next line, or `None` at the end of the input or after Ctrl-C at the prompt.
+    /// Another thread reads, so that connections are kept alive meanwhile.
+    pub(crate) async fn read(&self, prompt: &str) -> io::Result<Option<String>> {
+        let Some(editor) = self.editor.clone() else {
+            return spawn_blocking(|| io::stdin().lines().next().transpose()).await?;
+        };
+        let (prompt, file) = (format!("{prompt}> "), self.history_file.clone());
+        let read = move || edit(&mut editor.lock().expect("no panic"), &prompt, &file);
+        spawn_blocking(read).await?
+    }
+}
+
+fn edit(editor: &mut DefaultEditor, prompt: &str, history: &Path) -> io::Result<Option<String>> {
+    match editor.readline(prompt) {
+        Ok(line) => {
+            // Without the file, the history lasts until the shell ends.
+            let _ = editor.append_history(history);
+            Ok(Some(line))
+        }
+        Err(ReadlineError::Eof | ReadlineError::Interrupted) => Ok(None),
+        Err(error) => Err(io::Error::other(error)),
+    }
+}
