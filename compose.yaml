@@ -1,7 +1,7 @@
 # The only description of a topology. `ensemble up [PROFILE]` runs it as child processes on
 # loopback; `docker compose [--profile PROFILE] up --build` runs it in containers with the
-# addresses written here. Every address and port is a variable with the document's value as its
-# default.
+# addresses written here. Every address and port is a variable with a default. Most defaults
+# come from the course documents (docs/origin.md).
 #
 # The name of a service's role is part of its image's name. If several services have the same image,
 # only the first builds it, because a second build would create a new image id and restart all
@@ -113,7 +113,7 @@ x-chord-role: &chord-role
   <<: *role
   profiles: [chord]
   # A stopping node hands over its keys for up to seven seconds. Then it removes itself from the
-  # registry, finishes open requests and exports its telemetry. Without answers, this takes 14 more
+  # registry, finishes open requests and exports its telemetry. Without responses, this takes 14 more
   # seconds.
   stop_grace_period: 25s
 
@@ -123,8 +123,8 @@ x-chord-environment: &chord-environment
   # Stays empty, because nodes get it from the registry.
   CHORD_BITS: ""
 
-# Each node starts when the previous one is a member, so that the registry assigns the document's
-# ids in order. The interval is short for a fast start, because Docker before 25 does not support
+# Each node starts when the previous one is a member, so that the registry assigns the ids in a
+# fixed order. The interval is short for a fast start, because Docker before 25 does not support
 # `start_interval`. Newer versions check only every five seconds during a `start_period`, so the
 # retries give a busy machine the time to start.
 x-chord-health: &chord-health { interval: 1s, timeout: 5s, retries: 60 }
@@ -219,7 +219,7 @@ x-tasks-worker: &tasks-worker
   tmpfs: ["/tmp:uid=65532"]
   volumes: ["secrets:/secrets:ro"]
   pids_limit: 1000
-  # Orphans of commands need a parent that buries them.
+  # Orphans of commands need a parent that reaps them.
   init: true
 
 x-tasks-worker-environment: &tasks-worker-environment

@@ -1,6 +1,11 @@
 //! Checks what keeps the workspace readable and its systems apart: the length of functions, files
 //! and lines, module names, what each part of a system may do, and who may use which package.
-//! rustfmt and clippy check the rest.
+//! Also import cycles, the use of standard terms, and the links in documents. rustfmt and clippy
+//! check the rest.
+
+mod imports;
+mod links;
+mod terms;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,10 +45,10 @@ static SYSTEMS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     names.filter(|name| !["chassis", "command", "fault-test"].contains(name)).collect()
 });
 
-/// The system whose folder contains this path.
+/// The system whose directory contains this path.
 fn system_of(path: &str) -> Option<&str> {
-    let folder = path.strip_prefix("services/")?.split('/').next()?;
-    SYSTEMS.contains(&folder).then_some(folder)
+    let directory = path.strip_prefix("services/")?.split('/').next()?;
+    SYSTEMS.contains(&directory).then_some(directory)
 }
 
 /// Tests may use tonic too, because they act as foreign clients.
@@ -70,44 +75,44 @@ fn function_lines(lines: &[&str]) -> usize {
 }
 
 /// What is wrong with a Rust file.
-fn complaints(path: &str, text: &str) -> Vec<String> {
+fn violations(path: &str, text: &str) -> Vec<String> {
     let is_main_of_role = system_of(path).is_some() && path.contains("/src/bin/");
     let lines = text.lines().collect::<Vec<_>>();
     let is_product = path.contains("/src/") && !path.starts_with("services/lib/testing/");
     let mut must_be_portable = is_product && !path.starts_with("services/lib/chassis/src/platform");
-    let mut complaints = Vec::new();
-    let mut complain =
-        |at: usize, what: &str| complaints.push(format!("{path}:{}: {what}", at + 1));
+    let mut violations = Vec::new();
+    let mut report =
+        |at: usize, what: &str| violations.push(format!("{path}:{}: {what}", at + 1));
     if lines.len() > FILE_LINES {
-        complain(FILE_LINES, &format!("more than {FILE_LINES} lines in a file"));
+        report(FILE_LINES, &format!("more than {FILE_LINES} lines in a file"));
     }
     for (at, line) in lines.iter().enumerate() {
         // A URL cannot be split.
         if line.chars().count() > COLUMNS && !line.contains("://") {
-            complain(at, &format!("more than {COLUMNS} columns"));
+            report(at, &format!("more than {COLUMNS} columns"));
         }
         if line.trim_start().starts_with("//") {
             continue;
         }
         if function_lines(&lines[at..]) > FUNCTION_LINES {
-            complain(at, &format!("more than {FUNCTION_LINES} lines in a function"));
+            report(at, &format!("more than {FUNCTION_LINES} lines in a function"));
         }
         let declared = line.trim_end_matches([';', '{', ' ']);
         if VAGUE_NAMES.iter().any(|name| declared.ends_with(&format!("mod {name}"))) {
-            complain(at, "this module name does not tell what it contains");
+            report(at, "this module name does not tell what it contains");
         }
         if is_main_of_role && (line.contains("if ") || line.contains("match ")) {
-            complain(at, "the main of a role has no condition: move it to the library");
+            report(at, "the main of a role has no condition: move it to the library");
         }
         must_be_portable &= *line != "mod tests {";
         if must_be_portable && PLATFORM_CODE.iter().any(|sign| line.contains(sign)) {
-            complain(at, "code for one operating system belongs in chassis::platform");
+            report(at, "code for one operating system belongs in chassis::platform");
         }
         if line.contains("tonic::") && !may_use_tonic(path) {
-            complain(at, "only service.rs and client.rs of a system use tonic");
+            report(at, "only service.rs and client.rs of a system use tonic");
         }
     }
-    complaints
+    violations
 }
 
 fn text(value: &Value) -> &str {
@@ -120,7 +125,7 @@ fn dependencies(package: &Value) -> impl Iterator<Item = &Value> {
 
 fn root() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    here.ancestors().nth(3).expect("this package lies three folders below the root").to_owned()
+    here.ancestors().nth(3).expect("this package lies three directories below the root").to_owned()
 }
 
 /// The path from the workspace's root, with forward slashes.
@@ -129,51 +134,58 @@ fn relative(path: &Path) -> String {
     path.to_string_lossy().replace('\\', "/")
 }
 
-/// The source files below a folder, with their text: Rust, JavaScript, Python and shell.
-fn sources(folder: &Path, found: &mut Vec<(String, String)>) {
-    let entries = fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
-    for entry in entries {
+/// Adds the text files below a directory, with their paths from the root.
+fn text_files(directory: &Path, found: &mut Vec<(String, String)>) {
+    let entries = fs::read_dir(directory);
+    for entry in entries.unwrap_or_else(|error| panic!("{}: {error}", directory.display())) {
         let path = entry.expect("readable").path();
-        let extension = path.extension().map(|extension| extension.to_string_lossy().into_owned());
         if path.is_dir() {
-            sources(&path, found);
-        } else if extension.is_none_or(|it| ["rs", "js", "py", "sh"].contains(&it.as_str()))
-            && let Ok(text) = fs::read_to_string(&path)
-            // Without an extension it is a script, or no source file.
-            && (path.extension().is_some() || text.starts_with("#!"))
-        {
+            text_files(&path, found);
+        } else if let Ok(text) = fs::read_to_string(&path) {
             found.push((relative(&path), text));
         }
     }
 }
 
-fn all_sources() -> Vec<(String, String)> {
+/// The code, its tests and the documents.
+fn all_files() -> Vec<(String, String)> {
     let mut found = Vec::new();
-    for folder in ["docker", "proto", "scripts", "services"] {
-        sources(&root().join(folder), &mut found);
+    for directory in ["docker", "docs", "k8s", "proto", "scripts", "services", "tests"] {
+        text_files(&root().join(directory), &mut found);
+    }
+    for name in ["CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md", "compose.yaml"] {
+        found.push((name.to_owned(), fs::read_to_string(root().join(name)).expect(name)));
     }
     found.sort();
     found
 }
 
+/// The files in Rust, JavaScript, Python and shell.
+fn all_sources() -> Vec<(String, String)> {
+    let is_source = |(path, text): &(String, String)| {
+        [".rs", ".js", ".py", ".sh"].iter().any(|it| path.ends_with(it)) || text.starts_with("#!")
+    };
+    all_files().into_iter().filter(is_source).collect()
+}
+
 #[track_caller]
-fn assert_none(complaints: &[String]) {
-    assert!(complaints.is_empty(), "\n{}\n", complaints.join("\n"));
+fn assert_none(violations: &[String]) {
+    assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
 #[test]
 fn rust_files_follow_the_rules() {
     let sources = all_sources();
     let rust = sources.iter().filter(|(path, _)| path.ends_with(".rs"));
-    let complaints = rust.flat_map(|(path, text)| complaints(path, text));
-    assert_none(&complaints.collect::<Vec<_>>());
+    let violations = rust.flat_map(|(path, text)| violations(path, text));
+    assert_none(&violations.collect::<Vec<_>>());
 }
 
 #[test]
-fn only_the_catalog_and_its_own_folder_use_a_system() {
+fn only_the_catalog_and_its_own_directory_use_a_system() {
     let is_free =
         |path: &str| path.starts_with("proto/") || path.starts_with("services/lib/catalog/");
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     // Rust cannot use a crate without a dependency on it.
     for package in PACKAGES.iter() {
         let manifest = relative(Path::new(text(&package["manifest_path"])));
@@ -182,7 +194,7 @@ fn only_the_catalog_and_its_own_folder_use_a_system() {
             let path = relative(Path::new(path));
             let system = system_of(&path);
             if system.is_some() && system != system_of(&manifest) && !is_free(&manifest) {
-                complaints.push(format!("{manifest}: depends on {path}"));
+                violations.push(format!("{manifest}: depends on {path}"));
             }
         }
     }
@@ -190,32 +202,53 @@ fn only_the_catalog_and_its_own_folder_use_a_system() {
         for system in SYSTEMS.iter().filter(|system| system_of(path) != Some(system)) {
             for name in [format!("services/{system}"), format!("ensemble::{system}::")] {
                 let lines = text.lines().enumerate().filter(|(_, line)| line.contains(&name));
-                complaints.extend(lines.map(|(at, _)| format!("{path}:{}: uses {name}", at + 1)));
+                violations.extend(lines.map(|(at, _)| format!("{path}:{}: uses {name}", at + 1)));
             }
         }
     }
-    assert_none(&complaints);
+    assert_none(&violations);
+}
+
+#[test]
+fn no_files_import_each_other() {
+    assert_none(&imports::cycles(&all_sources()));
+}
+
+#[test]
+fn files_use_the_standard_terms() {
+    // These two list the replaced words.
+    let is_list = |path: &str| path == "CHANGELOG.md" || path.ends_with("tidy/terms.rs");
+    let files = all_files().into_iter().filter(|(path, _)| !is_list(path));
+    let violations = files.flat_map(|(path, text)| terms::violations(&path, &text));
+    assert_none(&violations.collect::<Vec<_>>());
+}
+
+#[test]
+fn links_in_documents_lead_somewhere() {
+    let documents = all_files().into_iter().filter(|(path, _)| path.ends_with(".md"));
+    let broken = documents.flat_map(|(path, text)| links::broken(&root(), &path, &text));
+    assert_none(&broken.collect::<Vec<_>>());
 }
 
 #[test]
 fn protocols_do_no_input_and_output() {
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for package in PACKAGES.iter() {
         let name = text(&package["name"]);
         if VAGUE_NAMES.contains(&name) {
-            complaints.push(format!("the package name {name} does not tell what it contains"));
+            violations.push(format!("the package name {name} does not tell what it contains"));
         }
         if name == "simulator" || name == "protocol" || name.ends_with("-protocol") {
             let names = dependencies(package).map(|dependency| text(&dependency["name"]));
             let forbidden = names.filter(|name| !PROTOCOL_DEPENDENCIES.contains(name));
-            complaints.extend(forbidden.map(|it| format!("{name}: must not depend on {it}")));
+            violations.extend(forbidden.map(|it| format!("{name}: must not depend on {it}")));
             // The standard library has clocks and sockets too, which these lints forbid.
             if !Path::new(text(&package["manifest_path"])).with_file_name(".clippy.toml").exists() {
-                complaints.push(format!("{name}: link the .clippy.toml of lib/protocol"));
+                violations.push(format!("{name}: link the .clippy.toml of lib/protocol"));
             }
         }
     }
-    assert_none(&complaints);
+    assert_none(&violations);
 }
 
 /// A panel with a wrong import stays empty, and no linter finds it, because the console serves the
@@ -223,7 +256,7 @@ fn protocols_do_no_input_and_output() {
 #[test]
 fn panels_import_only_what_the_page_exports() {
     let sources = all_sources();
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in sources.iter().filter(|(path, _)| path.ends_with(".js")) {
         for import in text.split("\nimport ").skip(1) {
             let Some((names, rest)) = import.split_once(" from \"/page/") else { continue };
@@ -239,12 +272,12 @@ fn panels_import_only_what_the_page_exports() {
                         && line.split(|c: char| !c.is_alphanumeric()).any(|word| word == name)
                 });
                 if !name.is_empty() && !is_exported {
-                    complaints.push(format!("{path}: {module_path} does not export {name}"));
+                    violations.push(format!("{path}: {module_path} does not export {name}"));
                 }
             }
         }
     }
-    assert_none(&complaints);
+    assert_none(&violations);
 }
 
 #[test]
@@ -269,7 +302,7 @@ fn each_rule_finds_its_violation() {
         (&library, "#[cfg(windows)]\n".to_owned(), ":1: code for one operating system"),
         (&service, "use tonic::Status;\n".to_owned(), ""),
     ] {
-        let found = complaints(path, &text).join("\n");
+        let found = violations(path, &text).join("\n");
         let expected =
             if expected.is_empty() { String::new() } else { format!("{path}{expected}") };
         assert!(found.starts_with(&expected) && found.is_empty() == expected.is_empty(), "{found}");
