@@ -1,22 +1,20 @@
-//! The guarantees of the text service.
+//! The guarantee of the text service, checked against the view of each running server.
 
 use command::checks::{Checks, ViewChecks, field};
 use serde_json::Value;
 
-/// The checks of all guarantees.
+/// Returns the checks that `ensemble text check` and the console run.
 pub(crate) fn all() -> Box<dyn Checks> {
-    Box::new(ViewChecks::new(&[(
-        "text/one-outcome",
-        "Every request has one outcome: it is answered or rejected",
-        one_outcome,
-    )]))
+    let title = "A request succeeds or is rejected, never both";
+    Box::new(ViewChecks::new(&[("text/one-outcome", title, one_outcome)]))
 }
 
+/// Returns `None` if the view is not that of a text server.
 fn one_outcome(view: &Value) -> Option<Result<(), String>> {
     let received = field(view, "received")?;
-    let outcomes = field(view, "answered")?.saturating_add(field(view, "rejected")?);
-    let wrong = || format!("{outcomes} outcomes of {received} requests");
-    Some(if outcomes <= received { Ok(()) } else { Err(wrong()) })
+    let outcomes = field(view, "succeeded")?.saturating_add(field(view, "rejected")?);
+    let violation = || format!("{outcomes} outcomes of {received} requests");
+    Some(if outcomes <= received { Ok(()) } else { Err(violation()) })
 }
 
 #[cfg(test)]
@@ -27,7 +25,7 @@ mod tests {
 
     #[test]
     fn more_outcomes_than_requests_are_a_violation() {
-        let view = |answered| json!({ "received": 3, "answered": answered, "rejected": 1 });
+        let view = |succeeded| json!({ "received": 3, "succeeded": succeeded, "rejected": 1 });
         assert_eq!(one_outcome(&view(2)), Some(Ok(())));
         assert!(one_outcome(&view(3)).is_some_and(|result| result.is_err()));
         assert_eq!(one_outcome(&json!({ "received": 3 })), None);

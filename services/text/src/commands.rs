@@ -1,6 +1,5 @@
-//! `ensemble text …`, in the terminal, the shell and the console.
+//! The commands `ensemble text …`. The terminal, the shell and the console share them.
 
-use chassis::client::AnyNode;
 use clap::Parser;
 use command::bytes::shown;
 use command::{Check, Commands, Failure, Run, Session, Usage};
@@ -12,7 +11,7 @@ use crate::client::Client;
 /// The commands of the text service.
 pub static COMMANDS: Commands = Commands::of::<Text>();
 
-/// Reverse and split texts, and find out which numbers are prime
+/// Reverse and split texts, and test numbers for primality
 #[derive(Debug, Parser)]
 #[command(
     name = "text",
@@ -37,9 +36,9 @@ enum Text {
         #[arg(required = true)]
         text: Vec<String>,
     },
-    /// Tell which numbers are prime
+    /// Test numbers for primality
     Isprime {
-        /// Whole numbers from 0 to 18,446,744,073,709,551,615
+        /// Integers from 0 to 18,446,744,073,709,551,615
         #[arg(required = true)]
         numbers: Vec<u64>,
     },
@@ -55,7 +54,7 @@ impl Run for Text {
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = session.client("text", |addresses| {
-            AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)
+            Client::new(session.connector().clone(), addresses, session.deadline())
         })?;
         match self {
             Self::Reverse { text } => {
@@ -70,8 +69,8 @@ impl Run for Text {
                 session.answer(format!("number: {number}{lines}"), json).await;
             }
             Self::Isprime { numbers } => {
-                let answers = client.are_prime(&numbers).await?;
-                for (number, is_prime) in numbers.into_iter().zip(answers) {
+                let results = client.are_prime(&numbers).await?;
+                for (number, is_prime) in numbers.into_iter().zip(results) {
                     let text = format!("{number} {} prime", if is_prime { "is" } else { "is not" });
                     session.answer(text, json!({ "number": number, "is_prime": is_prime })).await;
                 }

@@ -4,38 +4,38 @@
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `work.rs` | what the service computes, without any I/O |
+//! | `operations.rs` | the three operations, without any I/O |
 //! | `role.rs` | the process `text-server` and its settings |
-//! | `service.rs` | its gRPC services: ours, and the three of the original lab |
+//! | `service.rs` | the gRPC service, and the counters that the console shows |
 //! | `client.rs` | the typed client |
+//! | `service/compat.rs`, `client/compat.rs` | the course document's services (`docs/origin.md`) |
 //! | `commands.rs` | `ensemble text …`, which is also the form in the console |
-//! | `checks.rs` | its guarantees, checked on the state that a process reports |
-//! | `workload.rs` | what `ensemble test text` does, and the rules that it can break |
+//! | `checks.rs` | the guarantee, checked against the view that a running server reports |
+//! | `workload.rs` | the fault test `ensemble test text`, and its injected bugs |
 //!
-//! Any process can answer any request, so a client goes on to the next one when a process fails.
+//! The servers are stateless, so a client retries on the next one when a server fails. A new system
+//! needs no `compat.rs`.
 
 mod checks;
 pub mod client;
 mod commands;
+mod operations;
 mod role;
 mod service;
-mod work;
 mod workload;
 
 use command::Panel;
 
 pub use self::commands::COMMANDS;
+pub use self::operations::MAX_TEXT_BYTES;
 pub use self::role::{ROLES, SERVER};
 pub use self::workload::WORKLOAD;
-
-/// The most bytes of a text.
-pub const TEXT_LIMIT: usize = 1 << 20;
 
 /// The page in the console.
 pub static PANEL: Panel = Panel {
     system: "text",
     title: "Text",
-    about: "Reverses and splits texts, and tells which numbers are prime.",
+    about: "Reverses and splits texts, and tests numbers for primality.",
     scripts: &[],
     checks: checks::all,
 };

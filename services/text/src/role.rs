@@ -1,4 +1,4 @@
-//! The role `text-server`.
+//! The role `text-server`: its settings, its address, and how it starts.
 
 use chassis::{Chassis, Role, Services, Settings as _};
 

@@ -1,91 +1,95 @@
-//! The gRPC services: `ensemble.text.v1.TextService`, and the three of the original lab for its old
-//! clients.
+//! The gRPC service `ensemble.text.v1.TextService`, and the counters of a server.
+
+mod compat;
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use chassis::Services;
 use chassis::server::status::invalid;
-use proto::compat as lab;
-use proto::compat::isprime_server::{Isprime, IsprimeServer};
-use proto::compat::reverse_server::{Reverse, ReverseServer};
-use proto::compat::split_server::{Split, SplitServer};
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_server::{TextService, TextServiceServer};
 use serde::Serialize;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{TEXT_LIMIT, work};
+use crate::operations::{self, MAX_TEXT_BYTES};
 
-/// The most bytes of a message: a text and a delimiter.
-const MESSAGE_LIMIT: usize = 2 * TEXT_LIMIT + 1024;
+/// The maximum size of a request, which has a text and a delimiter.
+const MAX_REQUEST_BYTES: usize = 2 * MAX_TEXT_BYTES + 1024;
 
-/// Answers to a stream. The next number is read when its answer can be sent, so a client that does
-/// not read its answers cannot fill the server's memory.
-type Answers<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send>>;
+/// A stream of responses with backpressure: the next request is read only when its response can be
+/// sent, so a client that does not read cannot fill the server's memory.
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The services of one process. Clones share their counts.
+/// The gRPC services of one server. Clones share the counters.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Service(Arc<Mutex<View>>);
+pub(crate) struct Service {
+    view: Arc<Mutex<View>>,
+}
 
-/// What observers see.
+/// The state that a server reports to the console, the metrics and the checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct View {
-    /// Requests and numbers since the start.
+    /// Requests since the start. Each number of a stream counts as one.
     received: u64,
-    /// Those that were answered.
-    answered: u64,
-    /// Those that were rejected with an error.
+    /// Requests that got a result.
+    succeeded: u64,
+    /// Requests that got an error.
     rejected: u64,
 }
 
 impl Service {
+    /// Adds `TextService` and the compat services to those that the chassis serves.
     pub(crate) fn add_to(&self, services: Services) -> Services {
-        let text = TextServiceServer::new(self.clone());
-        services
-            .with(text.max_decoding_message_size(MESSAGE_LIMIT))
-            .with(ReverseServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT))
-            .with(SplitServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT))
-            .with(IsprimeServer::new(self.clone()))
+        let text =
+            TextServiceServer::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES);
+        self.add_compat_to(services.with(text))
     }
 
     pub(crate) fn view(&self) -> View {
-        *self.0.lock().expect("no holder panics")
+        *self.lock_view()
     }
 
-    /// Counts a request and its outcome.
-    fn answer<A>(&self, work: impl FnOnce() -> Result<A, Status>) -> Result<A, Status> {
-        self.0.lock().expect("no holder panics").received += 1;
-        let answer = work();
-        let mut view = self.0.lock().expect("no holder panics");
-        view.answered += u64::from(answer.is_ok());
-        view.rejected += u64::from(answer.is_err());
-        answer
+    fn lock_view(&self) -> MutexGuard<'_, View> {
+        self.view.lock().expect("no holder panics")
+    }
+
+    /// Runs an operation, and counts the request and its outcome.
+    fn handle<T>(&self, operation: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
+        self.lock_view().received += 1;
+        let result = operation();
+        match result {
+            Ok(_) => self.lock_view().succeeded += 1,
+            Err(_) => self.lock_view().rejected += 1,
+        }
+        result
     }
 
     fn reverse_text(&self, text: &str) -> Result<String, Status> {
-        self.answer(|| within_limit("text", text).map(work::reverse))
+        self.handle(|| within_limit("text", text).map(operations::reverse))
     }
 
+    /// `field` is the name of the delimiter in the request, for the error message.
     fn split_text(&self, text: &str, field: &str, delimiter: &str) -> Result<Vec<String>, Status> {
-        self.answer(|| {
+        self.handle(|| {
             within_limit(field, delimiter)?;
-            within_limit("text", text).map(|text| work::split(text, delimiter))
+            within_limit("text", text).map(|text| operations::split(text, delimiter))
         })
     }
 }
 
+/// Returns the text, or an error that names the field if the text is too long.
 fn within_limit<'a>(field: &str, text: &'a str) -> Result<&'a str, Status> {
     match text.len() {
-        0..=TEXT_LIMIT => Ok(text),
-        length => Err(invalid(field, format!("{length} bytes; at most {TEXT_LIMIT}"))),
+        0..=MAX_TEXT_BYTES => Ok(text),
+        length => Err(invalid(field, format!("{length} bytes; at most {MAX_TEXT_BYTES}"))),
     }
 }
 
 #[tonic::async_trait]
 impl TextService for Service {
-    type IsPrimeStream = Answers<pb::IsPrimeResponse>;
+    type IsPrimeStream = ResponseStream<pb::IsPrimeResponse>;
 
     async fn reverse(
         &self,
@@ -109,54 +113,11 @@ impl TextService for Service {
         request: Request<Streaming<pb::IsPrimeRequest>>,
     ) -> Result<Response<Self::IsPrimeStream>, Status> {
         let service = self.clone();
-        let answers = request.into_inner().map(move |request| {
+        let responses = request.into_inner().map(move |request| {
             let number = request?.number;
-            let is_prime = service.answer(|| Ok(work::is_prime(number)))?;
+            let is_prime = service.handle(|| Ok(operations::is_prime(number)))?;
             Ok(pb::IsPrimeResponse { number, is_prime })
         });
-        Ok(Response::new(Box::pin(answers)))
-    }
-}
-
-#[tonic::async_trait]
-impl Reverse for Service {
-    async fn reverse(
-        &self,
-        request: Request<lab::ReverseText>,
-    ) -> Result<Response<lab::ReversedText>, Status> {
-        let message = self.reverse_text(&request.get_ref().text)?;
-        Ok(Response::new(lab::ReversedText { message }))
-    }
-}
-
-#[tonic::async_trait]
-impl Split for Service {
-    async fn split(
-        &self,
-        request: Request<lab::SplitText>,
-    ) -> Result<Response<lab::SplitParts>, Status> {
-        let lab::SplitText { text, delim } = request.get_ref();
-        let parts = self.split_text(text, "delim", delim)?;
-        Ok(Response::new(lab::SplitParts { number: parts.len() as i32, parts }))
-    }
-}
-
-#[tonic::async_trait]
-impl Isprime for Service {
-    type isprimeStream = Answers<lab::PrimeAnswer>;
-
-    async fn isprime(
-        &self,
-        request: Request<Streaming<lab::PrimeNumber>>,
-    ) -> Result<Response<Self::isprimeStream>, Status> {
-        let service = self.clone();
-        let answers = request.into_inner().map(move |request| {
-            let number = request?.num;
-            // No negative number is prime.
-            let is_prime = || Ok(u64::try_from(number).is_ok_and(work::is_prime));
-            let is = if service.answer(is_prime)? { "is" } else { "is not" };
-            Ok(lab::PrimeAnswer { text: format!("{number} {is} prime") })
-        });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 }

@@ -1,34 +1,34 @@
-//! What `ensemble test text` does: clients send texts and numbers, and compare the answers.
+//! The fault test `ensemble test text`: clients send random requests while faults are injected, and
+//! the checker compares every response with the expected one.
 
 mod bugs;
 
-use chassis::client::AnyNode;
 use fault_test::{CheckResult, Client, Failure, History, NemesisConfig, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
-use crate::{client, work};
+use crate::{client, operations};
 
-/// Some have characters of several code points.
+/// The words of the random texts. Some have grapheme clusters of several code points.
 const WORDS: [&str; 6] = ["noe\u{301}l", "👩‍👩‍👧", "🇩🇪", "a,b", "two words", ""];
 
-/// The proof of the text service.
+/// The fault test of the text service.
 pub static WORKLOAD: Workload = Workload {
     system: "text",
-    about: "Clients have texts reversed and split, and find out which numbers are prime.",
-    client: |client| Box::pin(ask(client)),
+    about: "Clients reverse and split texts, and test numbers for primality.",
+    client: |client| Box::pin(run_client(client)),
     finish: None,
-    judge,
+    judge: check_history,
     faults: NemesisConfig::of_processes("text"),
     bugs: bugs::BUGS,
 };
 
-/// Draws an operation and its input.
-fn request(random: &mut StdRng) -> (&'static str, Value) {
+/// Returns a random operation and its input.
+fn random_request(random: &mut StdRng) -> (&'static str, Value) {
     let words = (0..4).filter_map(|_| WORDS.choose(random).copied()).collect::<Vec<_>>();
-    // No two texts are the same, so that no answer fits another request.
+    // The number makes each text unique, so that a response to another request is detected.
     let text = format!("{} {}", words.join(","), random.random::<u32>());
     match random.random_range(0..3) {
         0 => ("reverse", json!({ "text": text })),
@@ -40,13 +40,13 @@ fn request(random: &mut StdRng) -> (&'static str, Value) {
     }
 }
 
-/// The right answer to an input.
-fn answer(input: &Value) -> Value {
+/// Returns the correct response to an input.
+fn expected_response(input: &Value) -> Value {
     let text = |name: &str| input[name].as_str();
     match (text("text"), text("delimiter")) {
-        (Some(text), Some(delimiter)) => work::split(text, delimiter).into(),
-        (Some(text), None) => work::reverse(text).into(),
-        (None, _) => numbers(input).into_iter().map(work::is_prime).collect(),
+        (Some(text), Some(delimiter)) => operations::split(text, delimiter).into(),
+        (Some(text), None) => operations::reverse(text).into(),
+        (None, _) => numbers(input).into_iter().map(operations::is_prime).collect(),
     }
 }
 
@@ -54,32 +54,33 @@ fn numbers(input: &Value) -> Vec<u64> {
     input["numbers"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect()
 }
 
-async fn ask(mut client: Client) -> Result<(), Failure> {
+/// Sends requests until the test ends, and records each one in the history.
+async fn run_client(mut client: Client) -> Result<(), Failure> {
     let (connector, addresses) = (client.connector(), client.addresses("text"));
-    let server = AnyNode::new(connector, &addresses, client.deadline()).map(client::Client)?;
+    let servers = client::Client::new(connector, &addresses, client.deadline())?;
     while client.next().await {
-        let (operation, input) = request(&mut client.random);
+        let (operation, input) = random_request(&mut client.random);
         let call = client.begin(operation, &input);
         let text = |name: &str| input[name].as_str().unwrap_or_default();
-        let answer = match operation {
-            "reverse" => server.reverse(text("text")).await.map(Value::from),
-            "split" => server.split(text("text"), text("delimiter")).await.map(Value::from),
-            _ => server.are_prime(&numbers(&input)).await.map(Value::from),
+        let response = match operation {
+            "reverse" => servers.reverse(text("text")).await.map(Value::from),
+            "split" => servers.split(text("text"), text("delimiter")).await.map(Value::from),
+            _ => servers.are_prime(&numbers(&input)).await.map(Value::from),
         };
-        match answer {
-            Ok(answer) => call.answered(answer),
-            // No request has an effect.
+        match response {
+            Ok(response) => call.answered(response),
+            // Requests have no side effects, so the outcome is never unknown.
             Err(error) => call.failed(error),
         }
     }
     Ok(())
 }
 
-fn judge(history: &History) -> Vec<CheckResult> {
-    let title = "Every answer is right, and belongs to its request";
-    vec![history.check_responses("text/right-answers", title, |input, answer| {
-        let expected = self::answer(input);
-        let wrong = || format!("the answer to {input} is {expected}, not {answer}");
-        if *answer == expected { Ok(()) } else { Err(wrong()) }
+fn check_history(history: &History) -> Vec<CheckResult> {
+    let title = "Every response is correct, and matches its request";
+    vec![history.check_responses("text/correct-responses", title, |input, response| {
+        let expected = expected_response(input);
+        let violation = || format!("the response to {input} is {expected}, not {response}");
+        if *response == expected { Ok(()) } else { Err(violation()) }
     })]
 }

@@ -1,11 +1,11 @@
-//! Real servers on loopback, used by our client and by the clients of the original lab.
+//! Tests real servers on loopback, with our client and with legacy clients.
 
 use std::pin::Pin;
 use std::time::Duration;
 
+use chassis::client::CallError;
 use chassis::client::channel::Connector;
-use chassis::client::{AnyNode, CallError};
-use proto::compat as lab;
+use proto::compat;
 use proto::compat::isprime_client::IsprimeClient;
 use proto::compat::isprime_server::{Isprime, IsprimeServer};
 use proto::compat::reverse_client::ReverseClient;
@@ -15,7 +15,7 @@ use proto::compat::split_server::{Split, SplitServer};
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::server::Server;
-use text::TEXT_LIMIT;
+use text::MAX_TEXT_BYTES;
 use text::client::Client;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -31,19 +31,19 @@ fn start(address: &str) -> Process {
 }
 
 fn client(addresses: &[String]) -> Client {
-    AnyNode::new(Connector::new(None), addresses, DEADLINE).map(Client).expect("addresses")
+    Client::new(Connector::new(None), addresses, DEADLINE).expect("addresses")
 }
 
 #[tokio::test]
-async fn requests_go_on_to_the_next_server_when_one_dies() {
+async fn requests_fail_over_to_the_next_server_when_one_dies() {
     let addresses = [free_address(), free_address()];
     let mut first = start(&addresses[0]);
     let _second = start(&addresses[1]);
     let client = client(&addresses);
-    assert_eq!(client.reverse("noël").await.expect("answered"), "lëon");
+    assert_eq!(client.reverse("noël").await.expect("a response"), "lëon");
     first.child.kill().expect("it runs");
-    assert_eq!(client.split("a,b", ",").await.expect("answered"), ["a", "b"]);
-    assert_eq!(client.are_prime(&[2, 10, 14_567]).await.expect("answered"), [true, false, false]);
+    assert_eq!(client.split("a,b", ",").await.expect("a response"), ["a", "b"]);
+    assert_eq!(client.are_prime(&[2, 10, 14_567]).await.expect("a response"), [true, false, false]);
 }
 
 #[tokio::test]
@@ -51,40 +51,45 @@ async fn text_beyond_the_limit_is_rejected_with_the_reason() {
     let address = free_address();
     let _server = start(&address);
     let client = client(&[address]);
-    let longest = "ab".repeat(TEXT_LIMIT / 2);
-    assert_eq!(client.reverse(&longest).await.expect("within the limit").len(), TEXT_LIMIT);
-    assert_eq!(client.split(&longest, "a").await.expect("answered").len(), TEXT_LIMIT / 2 + 1);
+    let longest = "ab".repeat(MAX_TEXT_BYTES / 2);
+    assert_eq!(client.reverse(&longest).await.expect("within the limit").len(), MAX_TEXT_BYTES);
+    let parts = client.split(&longest, "a").await.expect("a response");
+    assert_eq!(parts.len(), MAX_TEXT_BYTES / 2 + 1);
     let error = client.reverse(&format!("{longest}c")).await.expect_err("too long");
     let CallError::Rejected(status) = error else { panic!("{error}") };
     assert_eq!(status.code(), Code::InvalidArgument);
-    assert_eq!(status.message(), format!("text: {} bytes; at most {TEXT_LIMIT}", TEXT_LIMIT + 1));
+    assert_eq!(
+        status.message(),
+        format!("text: {} bytes; at most {MAX_TEXT_BYTES}", MAX_TEXT_BYTES + 1)
+    );
 }
 
 #[tokio::test]
-async fn clients_of_the_lab_are_served() {
+async fn legacy_clients_are_served() {
     let address = free_address();
     let _server = start(&address);
     client(std::slice::from_ref(&address)).reverse("").await.expect("it serves");
     let channel = Connector::new(None).connect(&address, DEADLINE).await.expect("connected");
-    let text = lab::ReverseText { text: "some text".into() };
+    let text = compat::ReverseText { text: "some text".into() };
     let reversed = ReverseClient::new(channel.clone()).reverse(text).await;
-    assert_eq!(reversed.expect("answered").into_inner().message, "txet emos");
-    let text = lab::SplitText { text: "a b  c".into(), delim: " ".into() };
-    let split = SplitClient::new(channel.clone()).split(text).await.expect("answered").into_inner();
+    assert_eq!(reversed.expect("a response").into_inner().message, "txet emos");
+    let text = compat::SplitText { text: "a b  c".into(), delim: " ".into() };
+    let split = SplitClient::new(channel.clone()).split(text).await;
+    let split = split.expect("a response").into_inner();
     assert_eq!((split.number, split.parts), (4, ["a", "b", "", "c"].map(String::from).into()));
-    let numbers = [2, 10, -7].map(|num| lab::PrimeNumber { num });
-    let answers = IsprimeClient::new(channel).isprime(tokio_stream::iter(numbers)).await;
-    let mut answers = answers.expect("answered").into_inner();
+    let numbers = [2, 10, -7].map(|num| compat::PrimeNumber { num });
+    let responses = IsprimeClient::new(channel).isprime(tokio_stream::iter(numbers)).await;
+    let mut responses = responses.expect("a response").into_inner();
     for expected in ["2 is prime", "10 is not prime", "-7 is not prime"] {
-        let answer = answers.message().await.expect("answered").expect("one for each number");
-        assert_eq!(answer.text, expected);
+        let response = responses.message().await.expect("a response").expect("one for each number");
+        assert_eq!(response.text, expected);
     }
 }
 
 #[tokio::test]
-async fn commands_answer_in_the_words_of_the_lab() {
+async fn commands_print_the_output_of_the_course_document() {
     let address = free_address();
-    // The lab's server has a port as its argument.
+    // The address may be only a port.
     let _server = start(address.rsplit(':').next().expect("a port"));
     let shell = Shell::new(&text::COMMANDS, &[address]);
     assert_eq!(shell.succeed("reverse some text").await.text, "txet emos\n");
@@ -95,63 +100,64 @@ async fn commands_answer_in_the_words_of_the_lab() {
     assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
 }
 
-/// A student's server. It has only the lab's services, and answers only two numbers of a stream.
-struct Student;
+/// A student's server. It has only the compat services, and responds to only two numbers of a
+/// stream.
+struct LegacyServer;
 
 #[tonic::async_trait]
-impl Reverse for Student {
+impl Reverse for LegacyServer {
     async fn reverse(
         &self,
-        request: Request<lab::ReverseText>,
-    ) -> Result<Response<lab::ReversedText>, Status> {
+        request: Request<compat::ReverseText>,
+    ) -> Result<Response<compat::ReversedText>, Status> {
         let message = request.get_ref().text.chars().rev().collect();
-        Ok(Response::new(lab::ReversedText { message }))
+        Ok(Response::new(compat::ReversedText { message }))
     }
 }
 
 #[tonic::async_trait]
-impl Split for Student {
+impl Split for LegacyServer {
     async fn split(
         &self,
-        request: Request<lab::SplitText>,
-    ) -> Result<Response<lab::SplitParts>, Status> {
-        let lab::SplitText { text, delim } = request.get_ref();
+        request: Request<compat::SplitText>,
+    ) -> Result<Response<compat::SplitParts>, Status> {
+        let compat::SplitText { text, delim } = request.get_ref();
         let parts = text.split(delim).map(String::from).collect::<Vec<_>>();
-        Ok(Response::new(lab::SplitParts { number: parts.len() as i32, parts }))
+        Ok(Response::new(compat::SplitParts { number: parts.len() as i32, parts }))
     }
 }
 
 #[tonic::async_trait]
-impl Isprime for Student {
-    type isprimeStream = Pin<Box<dyn Stream<Item = Result<lab::PrimeAnswer, Status>> + Send>>;
+impl Isprime for LegacyServer {
+    type isprimeStream = Pin<Box<dyn Stream<Item = Result<compat::PrimeAnswer, Status>> + Send>>;
 
     async fn isprime(
         &self,
-        request: Request<Streaming<lab::PrimeNumber>>,
+        request: Request<Streaming<compat::PrimeNumber>>,
     ) -> Result<Response<Self::isprimeStream>, Status> {
-        let answers = request.into_inner().take(2).map(|request| {
+        let responses = request.into_inner().take(2).map(|request| {
             let number = request?.num;
             let is = if (2..number).any(|factor| number % factor == 0) { "is not" } else { "is" };
-            Ok(lab::PrimeAnswer { text: format!("{number} {is} prime") })
+            Ok(compat::PrimeAnswer { text: format!("{number} {is} prime") })
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 }
 
 #[tokio::test]
-async fn commands_fall_back_to_the_services_of_the_lab() {
+async fn commands_fall_back_to_the_compat_services() {
     let mut server = Server::bind().await;
     let services = tonic::transport::Server::builder()
-        .add_service(ReverseServer::new(Student))
-        .add_service(SplitServer::new(Student))
-        .add_service(IsprimeServer::new(Student));
+        .add_service(ReverseServer::new(LegacyServer))
+        .add_service(SplitServer::new(LegacyServer))
+        .add_service(IsprimeServer::new(LegacyServer));
     server.serve(services).await;
     let shell = Shell::at_endpoint(&text::COMMANDS, &server.address());
     assert_eq!(shell.succeed("reverse some text").await.text, "txet emos\n");
     assert_eq!(shell.succeed("split -d , a,,b").await.text, PARTS);
     assert_eq!(shell.succeed("split a b").await.json[0]["number"], 2);
     assert_eq!(shell.succeed("isprime 2 10").await.text, "2 is prime\n10 is not prime\n");
-    assert_eq!(shell.fail("isprime 2 3 5", 1).await, "the server sent 2 answers to 3 numbers");
-    assert!(shell.fail("isprime 4294967303", 1).await.ends_with("end at 2147483647"));
+    assert_eq!(shell.fail("isprime 2 3 5", 1).await, "the server sent 2 responses to 3 numbers");
+    assert!(shell.fail("isprime 4294967303", 1).await.ends_with("are at most 2147483647"));
     assert!(shell.fail("check", 1).await.contains("another kind of server"));
 }

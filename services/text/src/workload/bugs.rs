@@ -1,36 +1,40 @@
-//! The rules of the text service that `ensemble test text --bug NAME` breaks.
+//! The bugs that `ensemble test text --bug NAME` injects, to show that the checker finds them.
 
 use fault_test::{InjectedBug, cut, respond_to_each, swap_responses};
 use serde_json::{Value, json};
 
-use super::{answer, request};
+use super::{expected_response, random_request};
 
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "reverse-code-points",
         about: "The server reverses code points, so that accents move to other letters",
         run: |seed| {
-            respond_to_each(seed, request, |_, input| match (&input["text"], &input["delimiter"]) {
-                (Value::String(text), Value::Null) => text.chars().rev().collect::<String>().into(),
-                _ => answer(input),
+            respond_to_each(seed, random_request, |_, input| {
+                match (&input["text"], &input["delimiter"]) {
+                    (Value::String(text), Value::Null) => {
+                        text.chars().rev().collect::<String>().into()
+                    }
+                    _ => expected_response(input),
+                }
             })
         },
     },
     InjectedBug {
-        name: "swap-answers",
-        about: "Two clients get each other's answers",
-        run: |seed| swap_responses(seed, request, answer),
+        name: "swap-responses",
+        about: "Two clients get each other's responses",
+        run: |seed| swap_responses(seed, random_request, expected_response),
     },
     InjectedBug {
         name: "ignore-length",
-        about: "The server answers before the whole text has arrived",
+        about: "The server responds before the whole text has arrived",
         run: |seed| {
-            respond_to_each(seed, request, |random, input| {
+            respond_to_each(seed, random_request, |random, input| {
                 let mut input = input.clone();
                 if let Some(text) = input["text"].as_str() {
                     input["text"] = json!(cut(random, text));
                 }
-                answer(&input)
+                expected_response(&input)
             })
         },
     },
@@ -41,9 +45,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn judge_finds_every_flaw_and_nothing_else() {
+    fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
-            respond_to_each(seed, request, |_, input| answer(input))
+            respond_to_each(seed, random_request, |_, input| expected_response(input))
         });
     }
 }

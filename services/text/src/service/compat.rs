@@ -1,0 +1,64 @@
+//! Serves the three services of the course document (`docs/origin.md`), for legacy clients.
+
+use chassis::Services;
+use proto::compat;
+use proto::compat::isprime_server::{Isprime, IsprimeServer};
+use proto::compat::reverse_server::{Reverse, ReverseServer};
+use proto::compat::split_server::{Split, SplitServer};
+use tokio_stream::StreamExt as _;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{MAX_REQUEST_BYTES, ResponseStream, Service};
+use crate::operations;
+
+impl Service {
+    pub(super) fn add_compat_to(&self, services: Services) -> Services {
+        services
+            .with(ReverseServer::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
+            .with(SplitServer::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
+            .with(IsprimeServer::new(self.clone()))
+    }
+}
+
+#[tonic::async_trait]
+impl Reverse for Service {
+    async fn reverse(
+        &self,
+        request: Request<compat::ReverseText>,
+    ) -> Result<Response<compat::ReversedText>, Status> {
+        let message = self.reverse_text(&request.get_ref().text)?;
+        Ok(Response::new(compat::ReversedText { message }))
+    }
+}
+
+#[tonic::async_trait]
+impl Split for Service {
+    async fn split(
+        &self,
+        request: Request<compat::SplitText>,
+    ) -> Result<Response<compat::SplitParts>, Status> {
+        let compat::SplitText { text, delim } = request.get_ref();
+        let parts = self.split_text(text, "delim", delim)?;
+        Ok(Response::new(compat::SplitParts { number: parts.len() as i32, parts }))
+    }
+}
+
+#[tonic::async_trait]
+impl Isprime for Service {
+    type isprimeStream = ResponseStream<compat::PrimeAnswer>;
+
+    async fn isprime(
+        &self,
+        request: Request<Streaming<compat::PrimeNumber>>,
+    ) -> Result<Response<Self::isprimeStream>, Status> {
+        let service = self.clone();
+        let responses = request.into_inner().map(move |request| {
+            let number = request?.num;
+            // No negative number is prime.
+            let is_prime = || Ok(u64::try_from(number).is_ok_and(operations::is_prime));
+            let is = if service.handle(is_prime)? { "is" } else { "is not" };
+            Ok(compat::PrimeAnswer { text: format!("{number} {is} prime") })
+        });
+        Ok(Response::new(Box::pin(responses)))
+    }
+}
