@@ -1,5 +1,4 @@
-//! Measures the primes server beside a bare tokio line server, which answers without a look at the
-//! number.
+//! Benchmarks the primes server against a bare tokio line server, which sends a constant response.
 
 use std::net::SocketAddr;
 use std::process::{Command, ExitCode};
@@ -16,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 const CLIENTS: usize = 64;
-const ANSWER: &[u8] = b"is prime\n";
+const RESPONSE: &[u8] = b"is prime\n";
 
 /// Measure the primes server beside a bare tokio line server in the same run
 #[derive(Debug, Parser)]
@@ -37,7 +36,7 @@ enum Peer {
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Part {
-    /// Answers per second to 64 clients, each of which waits for an answer before it asks again
+    /// Responses per second with 64 clients, each of which has one request in flight
     Throughput,
 }
 
@@ -60,7 +59,7 @@ async fn serve_lines(address: SocketAddr) -> anyhow::Result<()> {
             let (input, mut output) = stream.split();
             let mut lines = BufReader::new(input).lines();
             while let Ok(Some(_)) = lines.next_line().await {
-                output.write_all(ANSWER).await?;
+                output.write_all(RESPONSE).await?;
             }
             std::io::Result::Ok(())
         });
@@ -88,9 +87,9 @@ async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
     let [(_, ours), (_, peer)] = sides;
     let title = format!("{CLIENTS} clients in lock-step");
     let mut section = Section::new(title, "a bare tokio line server");
-    section.add(ours.beside(&peer, "answers").goal(Goal::RatioAtLeast(0.95)));
+    section.add(ours.beside(&peer, "responses").goal(Goal::RatioAtLeast(0.95)));
     let [cost, peer_cost] = [&ours, &peer].map(|rounds| rounds.cost_us()[0]);
-    section.add(Figure::new("processor time an answer", "µs", cost).against(peer_cost));
+    section.add(Figure::new("CPU time per response", "µs", cost).against(peer_cost));
     section.note(ours.note("the server waits for the clients"));
     Ok(vec![section])
 }
@@ -102,13 +101,13 @@ async fn round(address: SocketAddr, length: Duration) -> anyhow::Result<Tally> {
         let mut stream = TcpStream::connect(address).await?;
         clients.spawn(async move {
             let mut tally = Tally::default();
-            let mut answer = [0; ANSWER.len()];
+            let mut response = [0; RESPONSE.len()];
             while Instant::now() < end {
-                let asked = Instant::now();
+                let sent_at = Instant::now();
                 let sent = stream.write_all(b"15492781\n").await;
-                match sent.and(stream.read_exact(&mut answer).await) {
-                    Ok(_) if answer == ANSWER => tally.answer(asked.elapsed()),
-                    Ok(_) => tally.fail("a wrong answer").await,
+                match sent.and(stream.read_exact(&mut response).await) {
+                    Ok(_) if response == RESPONSE => tally.answer(sent_at.elapsed()),
+                    Ok(_) => tally.fail("a wrong response").await,
                     Err(error) => tally.fail(error).await,
                 }
             }

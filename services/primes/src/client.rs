@@ -1,4 +1,4 @@
-//! The client: sends one number, and waits for its answer before it sends the next.
+//! The client. It has one request in flight at a time.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The most bytes of an answer. Ours are shorter, even if they quote the request.
-const ANSWER_LIMIT: usize = 4096;
-/// The answers of the lab. Its servers send them without a newline.
-const LAB_ANSWERS: [&str; 2] = ["is prime", "is not prime"];
+/// The maximum size of a response. Ours are shorter, even if they quote the request.
+const MAX_RESPONSE_BYTES: usize = 4096;
+/// The responses of the course document (`docs/origin.md`). Legacy servers send no newline.
+const COMPAT_RESPONSES: [&str; 2] = ["is prime", "is not prime"];
 
 pub(crate) struct Client {
     stream: TcpStream,
-    /// For one answer.
+    /// The deadline of one request.
     deadline: Duration,
 }
 
@@ -26,11 +26,11 @@ impl Client {
         Ok(Self { stream, deadline })
     }
 
-    /// Sends a line, and returns the answer to it.
-    pub(crate) async fn ask(&mut self, line: &str) -> anyhow::Result<String> {
+    /// Sends a line, and returns the response.
+    pub(crate) async fn request(&mut self, line: &str) -> anyhow::Result<String> {
         let deadline = self.deadline;
-        let asking = timeout(deadline, self.exchange(line)).await.ok();
-        asking.with_context(|| format!("the server does not answer within {deadline:?}"))?
+        let response = timeout(deadline, self.exchange(line)).await.ok();
+        response.with_context(|| format!("the server does not respond within {deadline:?}"))?
     }
 
     async fn exchange(&mut self, line: &str) -> anyhow::Result<String> {
@@ -40,18 +40,18 @@ impl Client {
             let length = self.stream.read_buf(&mut received).await?;
             ensure!(length > 0, "the server has closed the connection");
             let text = String::from_utf8_lossy(&received);
-            // The newline of the previous answer may arrive late.
+            // The newline of the previous response may arrive late.
             let text = text.trim_start();
-            if received.len() > ANSWER_LIMIT || received.contains(&0) {
+            if received.len() > MAX_RESPONSE_BYTES || received.contains(&0) {
                 bail!(
                     "this port belongs to another kind of server; give the port for clients, not \
                      the side port"
                 );
             }
-            // An explanation begins like an answer of the lab.
-            let is_lab_answer = !line.starts_with("explain ")
-                && LAB_ANSWERS.iter().any(|answer| text.ends_with(answer));
-            if is_lab_answer || text.ends_with('\n') {
+            // An explanation begins like a compat response, so it needs its newline.
+            let is_compat_response = !line.starts_with("explain ")
+                && COMPAT_RESPONSES.iter().any(|response| text.ends_with(response));
+            if is_compat_response || text.ends_with('\n') {
                 return Ok(text.trim_end().to_owned());
             }
         }

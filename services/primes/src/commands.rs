@@ -1,4 +1,4 @@
-//! `ensemble primes …`, in the terminal, the shell and the console.
+//! The commands `ensemble primes …`. The terminal, the shell and the console share them.
 
 use anyhow::Context as _;
 use chassis::client::channel::is_address;
@@ -10,8 +10,8 @@ use crate::PANEL;
 use crate::client::Client;
 use crate::request::Request;
 
-/// The numbers that the client of the lab sends.
-const LAB_NUMBERS: [&str; 12] = [
+/// The numbers that the client of the course document sends (`docs/origin.md`).
+const SAMPLE_NUMBERS: [&str; 12] = [
     "15492781", "15492787", "15492803", "15492811", "15492810", "15492833", "15492859", "15502547",
     "15520301", "15527509", "15522343", "1550784",
 ];
@@ -19,7 +19,7 @@ const LAB_NUMBERS: [&str; 12] = [
 /// The commands of the primes server.
 pub static COMMANDS: Commands = Commands::of::<Primes>();
 
-/// Find out which numbers are prime
+/// Test numbers for primality
 #[derive(Debug, Parser)]
 #[command(
     name = "primes",
@@ -29,7 +29,7 @@ pub static COMMANDS: Commands = Commands::of::<Primes>();
   ensemble primes"
 )]
 struct Primes {
-    /// Whole numbers of at most 1,000 digits [default: the twelve numbers of the lab]
+    /// Non-negative integers of at most 1,000 digits [default: twelve sample numbers]
     numbers: Vec<String>,
     #[command(subcommand)]
     command: Option<Command>,
@@ -37,9 +37,9 @@ struct Primes {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Tell why a number is prime, or its smallest factor
+    /// Explain why a number is prime, or print its smallest factor
     Explain {
-        /// A whole number up to 18,446,744,073,709,551,615
+        /// An integer from 0 to 18,446,744,073,709,551,615
         number: String,
     },
     Check(Check),
@@ -47,46 +47,47 @@ enum Command {
 
 impl Run for Primes {
     fn usage(&self) -> Usage {
-        // The port for clients has no TLS, so only the search for it uses certificates.
+        // The client port has no TLS, so certificates are needed only to look it up.
         let is_check = matches!(self.command, Some(Command::Check(_)));
         Usage { certs: if is_check { Certs::Always } else { Certs::ToFindNodes }, ..Usage::REQUEST }
     }
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
-        let (request, numbers) = match self.command {
-            None if self.numbers.is_empty() => ("", LAB_NUMBERS.map(String::from).into()),
+        let (prefix, numbers) = match self.command {
+            None if self.numbers.is_empty() => ("", SAMPLE_NUMBERS.map(String::from).into()),
             None => ("", self.numbers),
             Some(Command::Explain { number }) => ("explain ", vec![number]),
             Some(Command::Check(check)) => return check.run(session, &PANEL).await,
         };
-        // Before anything is sent, because a student's server may not survive a malformed number.
+        // Validates all numbers first, because a student's server may crash on a malformed one.
         for number in &numbers {
             let remedy = if is_address(number) { "name a server with --endpoints" } else { "" };
-            let parsed = Request::parse(&format!("{request}{number}"));
+            let parsed = Request::parse(&format!("{prefix}{number}"));
             parsed.map_err(|reason| Failure::new(reason).remedy(remedy))?;
         }
         let address = session.other_address("primes", "port").await?;
         let mut client = Client::connect(&address, session.deadline()).await?;
         for number in numbers {
             let number = number.trim();
-            let answer = client.ask(&format!("{request}{number}")).await;
-            let answer = answer.with_context(|| address.clone())?;
+            let response = client.request(&format!("{prefix}{number}")).await;
+            let response = response.with_context(|| address.clone())?;
             // Some servers repeat the number.
-            let answer = answer.strip_prefix(number).unwrap_or(&answer).trim_start();
-            if let Some(reason) = answer.strip_prefix("error: ") {
+            let response = response.strip_prefix(number).unwrap_or(&response).trim_start();
+            if let Some(reason) = response.strip_prefix("error: ") {
                 return Err(Failure::new(reason));
             }
-            let is_prime = match answer.split(':').next() {
+            let is_prime = match response.split(':').next() {
                 Some("is prime" | "is probably prime") => true,
                 Some("is not prime") => false,
                 _ => {
-                    let first = answer.lines().next().unwrap_or_default();
-                    let reason = format!("{address}: {first:?} is no answer of a primes server");
+                    let first = response.lines().next().unwrap_or_default();
+                    let reason =
+                        format!("{address}: {first:?} is not a response of a primes server");
                     return Err(Failure::new(reason).remedy("check the address"));
                 }
             };
-            let json = json!({ "number": number, "is_prime": is_prime, "answer": answer });
-            session.answer(format!("{number} {answer}"), json).await;
+            let json = json!({ "number": number, "is_prime": is_prime, "response": response });
+            session.answer(format!("{number} {response}"), json).await;
         }
         Ok(())
     }

@@ -1,14 +1,14 @@
-//! A TCP server that tells which numbers are prime. Read it first: it is the smallest server here.
+//! A TCP server that tests numbers for primality. Read it first: it is the smallest server here.
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `request.rs` | what a line means and how it is answered, without any I/O |
-//! | `server.rs` | how many clients are served at once |
+//! | `request.rs` | parses a request and computes its response, without any I/O |
+//! | `server.rs` | serves many connections concurrently |
 //! | `client.rs` | the client |
 //! | `role.rs` | the process `primes-server` and its settings |
 //! | `commands.rs` | `ensemble primes …`, which is also the form in the console |
-//! | `checks.rs` | its guarantee, checked on the state that the server reports |
-//! | `workload.rs` | what `ensemble test primes` does, and the rules that it can break |
+//! | `checks.rs` | the guarantee, checked against the view that the server reports |
+//! | `workload.rs` | the fault test `ensemble test primes`, and its injected bugs |
 
 mod checks;
 mod client;
@@ -28,7 +28,7 @@ pub use self::workload::WORKLOAD;
 pub static PANEL: Panel = Panel {
     system: "primes",
     title: "Primes",
-    about: "Tells over TCP which numbers are prime, to many clients at once.",
+    about: "Tests numbers for primality over TCP, for many clients at once.",
     scripts: &[],
     checks: checks::all,
 };

@@ -1,4 +1,4 @@
-//! What a client can ask, and the answers.
+//! The requests of the line protocol, and their responses.
 
 use std::borrow::Cow;
 
@@ -6,10 +6,10 @@ use num_bigint::BigUint;
 use num_prime::PrimalityTestConfig;
 use num_prime::nt_funcs::{factorize64, is_prime, is_prime64};
 
-/// The most digits of a number. A test of so many takes about a tenth of a second.
-pub(crate) const DIGITS_LIMIT: usize = 1000;
+/// The maximum number of digits. Testing such a number takes about 100 ms.
+pub(crate) const MAX_DIGITS: usize = 1000;
 
-/// A line of a client.
+/// A line that a client sends.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Request {
     /// `15492781`
@@ -21,13 +21,13 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// Reads a line. Returns the reason if it is no request.
+    /// Parses a line. Returns the reason if it is not a valid request.
     pub(crate) fn parse(line: &str) -> Result<Self, String> {
         let line = line.trim();
         let explained = line.strip_prefix("explain ");
         let digits = explained.unwrap_or(line);
-        if digits.len() > DIGITS_LIMIT {
-            return Err(format!("the number is too long; send at most {DIGITS_LIMIT} digits"));
+        if digits.len() > MAX_DIGITS {
+            return Err(format!("the number is too long; send at most {MAX_DIGITS} digits"));
         }
         if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
             return Err(format!("{line:?} is not a whole number; send digits such as 15492781"));
@@ -40,16 +40,16 @@ impl Request {
         }
     }
 
-    /// Whether the answer takes microseconds only.
-    pub(crate) fn is_quick(&self) -> bool {
+    /// Returns true if the response takes only microseconds, and so needs no worker thread.
+    pub(crate) fn is_cheap(&self) -> bool {
         matches!(self, Self::IsPrime(_))
     }
 
-    /// The answer, without the number.
-    pub(crate) fn answer(&self) -> Cow<'static, str> {
+    /// Computes the response, which does not repeat the number.
+    pub(crate) fn response(&self) -> Cow<'static, str> {
         match self {
             Self::IsPrime(number) if is_prime64(*number) => "is prime".into(),
-            // No proof is known that is fast enough. A wrong answer has never been found.
+            // A probabilistic test, because an exact one is too slow. No counterexample is known.
             Self::IsLargePrime(number)
                 if is_prime(number, Some(PrimalityTestConfig::strict())).probably() =>
             {
@@ -72,46 +72,46 @@ impl Request {
 mod tests {
     use super::*;
 
-    fn answer(line: &str) -> String {
-        Request::parse(line).map_or_else(|error| error, |request| request.answer().into_owned())
+    fn response(line: &str) -> String {
+        Request::parse(line).map_or_else(|error| error, |request| request.response().into_owned())
     }
 
     #[test]
-    fn numbers_of_64_bits_are_answered_exactly() {
+    fn numbers_of_64_bits_are_tested_exactly() {
         for prime in ["2", "3", "15492781", " 7\r", "18446744073709551557"] {
-            assert_eq!(answer(prime), "is prime", "{prime}");
+            assert_eq!(response(prime), "is prime", "{prime}");
         }
         for composite in ["0", "1", "561", "15492783", "3215031751", "3825123056546413051"] {
-            assert_eq!(answer(composite), "is not prime", "{composite}");
+            assert_eq!(response(composite), "is not prime", "{composite}");
         }
-        assert_eq!(answer(&u64::MAX.to_string()), "is not prime");
+        assert_eq!(response(&u64::MAX.to_string()), "is not prime");
     }
 
     #[test]
     fn larger_primes_are_marked_as_probable() {
         let mersenne = |exponent: usize| (BigUint::from(1_u8) << exponent) - 1_u8;
         let product = mersenne(521) * mersenne(607);
-        assert_eq!(answer(&mersenne(2203).to_string()), "is probably prime");
-        assert_eq!(answer(&product.to_string()), "is not prime");
-        assert_eq!(answer(&mersenne(127).pow(2).to_string()), "is not prime");
+        assert_eq!(response(&mersenne(2203).to_string()), "is probably prime");
+        assert_eq!(response(&product.to_string()), "is not prime");
+        assert_eq!(response(&mersenne(127).pow(2).to_string()), "is not prime");
     }
 
     #[test]
     fn explanations_name_a_factor_or_the_numbers_that_were_tried() {
-        assert_eq!(answer("explain 15492803"), "is prime: no number from 2 to 3936 divides it");
-        assert_eq!(answer("explain 91"), "is not prime: its smallest factor is 7");
-        assert_eq!(answer("explain 1"), "is not prime: the smallest prime is 2");
+        assert_eq!(response("explain 15492803"), "is prime: no number from 2 to 3936 divides it");
+        assert_eq!(response("explain 91"), "is not prime: its smallest factor is 7");
+        assert_eq!(response("explain 1"), "is not prime: the smallest prime is 2");
     }
 
     #[test]
     fn other_lines_are_rejected_with_the_reason() {
         let wrong = "is not a whole number; send digits such as 15492781";
         for line in ["", "abc", "-7", "+7", "1 2", "7.0", "explain", "explain x"] {
-            assert_eq!(answer(line), format!("{line:?} {wrong}"));
+            assert_eq!(response(line), format!("{line:?} {wrong}"));
         }
-        let too_long = "1".repeat(DIGITS_LIMIT + 1);
-        assert_eq!(answer(&too_long), "the number is too long; send at most 1000 digits");
+        let too_long = "1".repeat(MAX_DIGITS + 1);
+        assert_eq!(response(&too_long), "the number is too long; send at most 1000 digits");
         let beyond = "explain 18446744073709551616";
-        assert_eq!(answer(beyond), "explain takes numbers up to 18446744073709551615");
+        assert_eq!(response(beyond), "explain takes numbers up to 18446744073709551615");
     }
 }

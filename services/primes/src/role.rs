@@ -1,6 +1,6 @@
 //! The role `primes-server`.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use anyhow::ensure;
 use chassis::{Chassis, Environment, Role, Services, Settings as _};
@@ -17,7 +17,7 @@ chassis::settings! {
         side_port: u16 = "50132",
         /// The address or name of this machine that both ports belong to.
         host: String = "127.0.0.1",
-        /// Its name in the console.
+        /// The name of this node in the console.
         id: String = "1",
         /// Threads that test numbers of more than 64 bits.
         workers: usize = "2",
@@ -27,7 +27,7 @@ chassis::settings! {
 /// The primes server.
 pub static SERVER: Role = Role {
     name: "primes-server",
-    about: "Tells over TCP which numbers are prime.",
+    about: "Tests numbers for primality over TCP.",
     variables: (Settings::PREFIX, Settings::VARIABLES),
     arguments: &["PRIMES_PORT"],
     address: |environment| address(environment, |settings| settings.side_port),
@@ -46,10 +46,10 @@ fn address(environment: &Environment, port: fn(&Settings) -> u16) -> anyhow::Res
 
 async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
-    let is_chosen =
-        chassis.environment.get("PRIMES_SIDE_PORT").is_some() || chassis.common.listen.is_some();
-    if !is_chosen && TcpListener::bind(chassis.address).is_err() {
-        chassis.address.set_port(0);
+    let is_default =
+        chassis.environment.get("PRIMES_SIDE_PORT").is_none() && chassis.common.listen.is_none();
+    if is_default {
+        chassis.listen_on_any_port().await?;
     }
     let address = address(&chassis.environment, |settings| settings.port)?;
     let server = Server::new(settings.port, settings.workers, chassis.shutdown.clone());

@@ -1,5 +1,5 @@
-//! The server. Each connection is a task, which costs little while its client is silent. Numbers
-//! that take long are tested by a few worker threads, so that other clients need not wait.
+//! The server. Each connection is an async task, which costs little while its client is idle. A
+//! pool of worker threads tests large numbers, so that they do not delay other clients.
 
 use std::borrow::Cow;
 use std::io;
@@ -14,15 +14,15 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use crate::request::{DIGITS_LIMIT, Request};
+use crate::request::{MAX_DIGITS, Request};
 
-/// The client of the original lab sends numbers without a newline. Such a number is complete when
-/// nothing follows for this time.
-const PAUSE: Duration = Duration::from_millis(10);
-/// The most bytes of a line, and of what is read at once.
-const LINE_LIMIT: usize = DIGITS_LIMIT + 100;
+/// The client of the course document (`docs/origin.md`) sends no newline. Its number is complete
+/// when nothing follows for this time.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(10);
+/// The maximum size of a line, and of one read.
+const MAX_LINE_BYTES: usize = MAX_DIGITS + 100;
 
-/// What observers see.
+/// The state that the server reports to the console, the metrics and the checks.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct View {
     /// The TCP port.
@@ -30,9 +30,9 @@ pub(crate) struct View {
     /// Threads that test large numbers.
     pub(crate) workers: usize,
     connections: u64,
-    /// Lines since the start that were answered.
-    answered: u64,
-    /// Lines since the start that were no request.
+    /// Requests since the start that got a result.
+    succeeded: u64,
+    /// Malformed lines since the start.
     rejected: u64,
     /// Large numbers that wait for a worker.
     waiting: u64,
@@ -59,31 +59,31 @@ impl Server {
         *self.view.lock().expect("no holder panics")
     }
 
-    fn count(&self, change: impl FnOnce(&mut View)) {
+    fn update_view(&self, change: impl FnOnce(&mut View)) {
         change(&mut self.view.lock().expect("no holder panics"));
     }
 
     /// Serves a client until it disconnects.
     pub(crate) async fn serve(self, stream: TcpStream) {
-        self.count(|view| view.connections += 1);
-        // An error means that the client has vanished.
-        let _ = self.answer_all(stream).await;
-        self.count(|view| view.connections -= 1);
+        self.update_view(|view| view.connections += 1);
+        // An error means that the client has disconnected.
+        let _ = self.serve_requests(stream).await;
+        self.update_view(|view| view.connections -= 1);
     }
 
-    async fn answer_all(&self, mut stream: TcpStream) -> io::Result<()> {
+    async fn serve_requests(&self, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let mut shutdown = self.shutdown.clone();
         let mut stopping = pin!(shutdown.requested());
-        let mut input = Vec::with_capacity(LINE_LIMIT);
-        let mut answers = String::new();
+        let mut input = Vec::with_capacity(MAX_LINE_BYTES);
+        let mut responses = String::new();
         let mut sends_newlines = false;
         loop {
             let may_be_complete = !input.is_empty() && !sends_newlines;
-            // 0 after the last byte, and after a pause.
+            // 0 at the end of the stream, and after the idle timeout.
             let received = tokio::select! {
                 received = stream.read_buf(&mut input) => received?,
-                () = sleep(PAUSE), if may_be_complete => 0,
+                () = sleep(IDLE_TIMEOUT), if may_be_complete => 0,
                 () = &mut stopping => return Ok(()),
             };
             if received == 0 && input.is_empty() {
@@ -96,47 +96,47 @@ impl Server {
                 Some(last) => last + 1,
                 None => 0,
             };
-            // The answers to lines that arrive together are sent together.
+            // The responses to pipelined requests are sent in one write.
             for line in input[..complete].split_inclusive(|&byte| byte == b'\n') {
-                answers += &self.answer(&String::from_utf8_lossy(line)).await;
-                answers += if line.ends_with(b"\n") { "\n" } else { "" };
+                responses += &self.handle(&String::from_utf8_lossy(line)).await;
+                responses += if line.ends_with(b"\n") { "\n" } else { "" };
             }
-            stream.write_all(answers.as_bytes()).await?;
-            answers.clear();
+            stream.write_all(responses.as_bytes()).await?;
+            responses.clear();
             input.drain(..complete);
             // The beginning of a line that is too long is enough to reject it.
-            input.truncate(LINE_LIMIT);
+            input.truncate(MAX_LINE_BYTES);
         }
     }
 
-    /// Answers a line.
-    async fn answer(&self, line: &str) -> Cow<'static, str> {
+    /// Returns the response to a line.
+    async fn handle(&self, line: &str) -> Cow<'static, str> {
         match Request::parse(line) {
-            Ok(request) if request.is_quick() => {
-                self.count(|view| view.answered += 1);
-                request.answer()
+            Ok(request) if request.is_cheap() => {
+                self.update_view(|view| view.succeeded += 1);
+                request.response()
             }
-            Ok(request) => self.answer_by_worker(request).await,
+            Ok(request) => self.handle_on_worker(request).await,
             Err(reason) => {
-                self.count(|view| view.rejected += 1);
+                self.update_view(|view| view.rejected += 1);
                 format!("error: {reason}").into()
             }
         }
     }
 
-    async fn answer_by_worker(&self, request: Request) -> Cow<'static, str> {
-        self.count(|view| view.waiting += 1);
+    async fn handle_on_worker(&self, request: Request) -> Cow<'static, str> {
+        self.update_view(|view| view.waiting += 1);
         let worker = self.workers.acquire().await.expect("never closed");
-        self.count(|view| {
+        self.update_view(|view| {
             view.waiting -= 1;
             view.testing += 1;
         });
-        let answer = tokio::task::spawn_blocking(move || request.answer()).await;
-        self.count(|view| {
+        let response = tokio::task::spawn_blocking(move || request.response()).await;
+        self.update_view(|view| {
             view.testing -= 1;
-            view.answered += 1;
+            view.succeeded += 1;
         });
         drop(worker);
-        answer.expect("a test does not panic")
+        response.expect("a primality test does not panic")
     }
 }

@@ -1,4 +1,5 @@
-//! What `ensemble test primes` does: clients send numbers, and compare the answers.
+//! The fault test `ensemble test primes`: clients send random numbers while faults are injected,
+//! and the checker compares every response with the expected one.
 
 mod bugs;
 
@@ -10,25 +11,25 @@ use serde_json::{Value, json};
 use crate::client;
 use crate::request::Request;
 
-/// The proof of the primes server.
+/// The fault test of the primes server.
 pub static WORKLOAD: Workload = Workload {
     system: "primes",
-    about: "Clients find out which numbers are prime, and why.",
-    client: |client| Box::pin(ask(client)),
+    about: "Clients test numbers for primality, and request explanations.",
+    client: |client| Box::pin(run_client(client)),
     finish: None,
-    judge,
+    judge: check_history,
     faults: NemesisConfig::of_processes("primes"),
     bugs: bugs::BUGS,
 };
 
-/// Draws an operation and its input: a number of up to 80 bits, or one to explain.
-fn request(random: &mut StdRng) -> (&'static str, Value) {
+/// Returns a random operation and its input: a number of up to 80 bits, or one to explain.
+fn random_request(random: &mut StdRng) -> (&'static str, Value) {
     let number = match random.random() {
         true => random.random_range(0..10_000),
         false => random.random::<u128>() >> random.random_range(48..128_u32),
     };
     match u32::try_from(number) {
-        // The answer names a factor, so that it fits few other numbers.
+        // The response names a factor, so that a response to another request is detected.
         Ok(number) if random.random() => {
             ("explain", json!({ "line": format!("explain {number}") }))
         }
@@ -40,32 +41,33 @@ fn line(input: &Value) -> &str {
     input["line"].as_str().unwrap_or_default()
 }
 
-/// The right answer to a line.
-fn answer(line: &str) -> Value {
+/// Returns the correct response to a line.
+fn expected_response(line: &str) -> Value {
     match Request::parse(line) {
-        Ok(request) => request.answer().into(),
+        Ok(request) => request.response().into(),
         Err(reason) => format!("error: {reason}").into(),
     }
 }
 
-async fn ask(mut client: Client) -> Result<(), Failure> {
+async fn run_client(mut client: Client) -> Result<(), Failure> {
     let (addresses, deadline) =
         (client.other_addresses("primes", "port").await?, client.deadline());
     let mut connection = None;
     while client.next().await {
-        let (operation, input) = request(&mut client.random);
+        let (operation, input) = random_request(&mut client.random);
         let call = client.begin(operation, &input);
-        let asking = async {
+        let exchange = async {
             let server = match &mut connection {
                 Some(server) => server,
                 None => connection.insert(client::Client::connect(&addresses[0], deadline).await?),
             };
-            server.ask(line(&input)).await
+            server.request(line(&input)).await
         };
-        match asking.await {
-            Ok(answer) => call.answered(answer),
+        match exchange.await {
+            Ok(response) => call.answered(response),
             Err(error) => {
-                // No request has an effect. A late answer must not be taken for the next one.
+                // Requests have no side effects. Reconnects, so that a late response is not taken
+                // for the next one.
                 call.failed(format!("{error:#}"));
                 connection = None;
             }
@@ -74,11 +76,11 @@ async fn ask(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn judge(history: &History) -> Vec<CheckResult> {
-    let title = "Every answer is right, and belongs to its number";
-    vec![history.check_responses("primes/right-answers", title, |input, answer| {
-        let (line, expected) = (line(input), self::answer(line(input)));
-        let wrong = || format!("the answer to {line} is {expected}, not {answer}");
-        if *answer == expected { Ok(()) } else { Err(wrong()) }
+fn check_history(history: &History) -> Vec<CheckResult> {
+    let title = "Every response is correct, and matches its request";
+    vec![history.check_responses("primes/correct-responses", title, |input, response| {
+        let (line, expected) = (line(input), expected_response(line(input)));
+        let violation = || format!("the response to {line} is {expected}, not {response}");
+        if *response == expected { Ok(()) } else { Err(violation()) }
     })]
 }

@@ -1,4 +1,4 @@
-//! A real server on loopback, with our client, the client of the original lab, and many at once.
+//! Tests a real server on loopback, with our client, a legacy client, and many clients at once.
 
 use std::time::Duration;
 
@@ -36,36 +36,36 @@ impl Server {
     }
 }
 
-/// Sends a text, and returns what arrives next.
-async fn ask(stream: &mut TcpStream, text: &str) -> String {
-    let mut answer = [0; 100];
+/// Sends a text, and returns the next bytes that arrive.
+async fn request(stream: &mut TcpStream, text: &str) -> String {
+    let mut response = [0; 100];
     stream.write_all(text.as_bytes()).await.expect("sent");
-    let reading = tokio::time::timeout(DEADLINE, stream.read(&mut answer)).await;
-    let length = reading.expect("answered in time").expect("answered");
-    String::from_utf8_lossy(&answer[..length]).into_owned()
+    let reading = tokio::time::timeout(DEADLINE, stream.read(&mut response)).await;
+    let length = reading.expect("in time").expect("a response");
+    String::from_utf8_lossy(&response[..length]).into_owned()
 }
 
 #[tokio::test]
-async fn client_of_the_lab_needs_no_newline() {
+async fn legacy_client_needs_no_newline() {
     let server = Server::start().await;
     let mut stream = server.connect().await;
     for (number, is) in [(15_492_781, "is"), (15_492_810, "is not")] {
-        let answer = ask(&mut stream, &number.to_string()).await;
-        assert_eq!(answer, format!("{is} prime"), "{number}");
+        let response = request(&mut stream, &number.to_string()).await;
+        assert_eq!(response, format!("{is} prime"), "{number}");
     }
 }
 
 #[tokio::test]
-async fn lines_that_arrive_together_are_answered_in_order() {
+async fn pipelined_requests_get_responses_in_order() {
     let server = Server::start().await;
     let mut stream = server.connect().await;
     let large = 2_u128.pow(127) - 1;
     let lines = format!("7\n{large}\nabc\n{}\n10", "1".repeat(100_000));
     stream.write_all(lines.as_bytes()).await.expect("sent");
     stream.shutdown().await.expect("no more lines");
-    let mut answers = String::new();
-    let reading = tokio::time::timeout(DEADLINE, stream.read_to_string(&mut answers)).await;
-    reading.expect("answered in time").expect("answered");
+    let mut responses = String::new();
+    let reading = tokio::time::timeout(DEADLINE, stream.read_to_string(&mut responses)).await;
+    reading.expect("in time").expect("a response");
     let expected = [
         "is prime",
         "is probably prime",
@@ -73,30 +73,30 @@ async fn lines_that_arrive_together_are_answered_in_order() {
         "error: the number is too long; send at most 1000 digits",
         "is not prime",
     ];
-    assert_eq!(answers.lines().collect::<Vec<_>>(), expected);
+    assert_eq!(responses.lines().collect::<Vec<_>>(), expected);
 }
 
 #[tokio::test]
-async fn thousand_silent_clients_do_not_disturb_a_thousand_busy_ones() {
+async fn thousand_idle_clients_do_not_disturb_a_thousand_busy_ones() {
     chassis::platform::raise_file_limit();
     let server = Server::start().await;
-    let mut silent = Vec::new();
+    let mut idle = Vec::new();
     let mut busy = Vec::new();
     for _ in 0..1000 {
-        silent.push(server.connect().await);
+        idle.push(server.connect().await);
         busy.push(server.connect().await);
     }
     let mut clients = JoinSet::new();
     for mut stream in busy {
         clients.spawn(async move {
             for _ in 0..20 {
-                assert_eq!(ask(&mut stream, "15492781\n").await, "is prime\n");
+                assert_eq!(request(&mut stream, "15492781\n").await, "is prime\n");
             }
         });
     }
     clients.join_all().await;
-    for stream in &mut silent {
-        assert_eq!(ask(stream, "15492810\n").await, "is not prime\n");
+    for stream in &mut idle {
+        assert_eq!(request(stream, "15492810\n").await, "is not prime\n");
     }
 }
 
@@ -104,7 +104,7 @@ async fn thousand_silent_clients_do_not_disturb_a_thousand_busy_ones() {
 async fn interrupted_server_stops_although_clients_are_connected() {
     let mut server = Server::start().await;
     let mut stream = server.connect().await;
-    assert_eq!(ask(&mut stream, "7\n").await, "is prime\n");
+    assert_eq!(request(&mut stream, "7\n").await, "is prime\n");
     server.process.signal(Signal::INT);
     assert!(server.process.ended(DEADLINE).await.success());
     assert_eq!(stream.read(&mut [0]).await.expect("closed in order"), 0);
@@ -112,17 +112,17 @@ async fn interrupted_server_stops_although_clients_are_connected() {
 }
 
 #[tokio::test]
-async fn commands_answer_in_the_words_of_the_lab() {
+async fn commands_print_the_output_of_the_course_document() {
     let server = Server::start().await;
     let shell = Shell::new(&primes::COMMANDS, std::slice::from_ref(&server.side_address));
-    let answers = shell.succeed("15492781 15492810").await;
-    assert_eq!(answers.text, "15492781 is prime\n15492810 is not prime\n");
+    let responses = shell.succeed("15492781 15492810").await;
+    assert_eq!(responses.text, "15492781 is prime\n15492810 is not prime\n");
     assert_eq!(
-        (&answers.json[0]["is_prime"], &answers.json[1]["is_prime"]),
+        (&responses.json[0]["is_prime"], &responses.json[1]["is_prime"]),
         (&true.into(), &false.into())
     );
-    let answers = shell.succeed("explain 15492810").await;
-    assert_eq!(answers.text, "15492810 is not prime: its smallest factor is 2\n");
+    let responses = shell.succeed("explain 15492810").await;
+    assert_eq!(responses.text, "15492810 is not prime: its smallest factor is 2\n");
     assert!(shell.fail("seven", 1).await.starts_with("\"seven\" is not a whole number"));
     let checked = shell.succeed("check --during 0.5").await;
     assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
@@ -140,10 +140,10 @@ async fn endpoint_is_the_port_for_clients() {
 }
 
 #[tokio::test]
-async fn server_of_the_lab_gets_the_twelve_numbers_and_needs_no_newline() {
+async fn legacy_server_gets_the_twelve_numbers_and_needs_no_newline() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
-    // It calls odd numbers prime, and closes each connection after twelve answers.
+    // The server reports odd numbers as prime, and closes a connection after twelve responses.
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             for _ in 0..12 {
@@ -151,8 +151,8 @@ async fn server_of_the_lab_gets_the_twelve_numbers_and_needs_no_newline() {
                 let length = stream.read(&mut number).await.expect("a number");
                 let number = String::from_utf8_lossy(&number[..length]);
                 let is_odd = number.trim().parse::<u64>().expect("digits") % 2 == 1;
-                let answer = if is_odd { "is prime" } else { "is not prime" };
-                stream.write_all(answer.as_bytes()).await.expect("sent");
+                let response = if is_odd { "is prime" } else { "is not prime" };
+                stream.write_all(response.as_bytes()).await.expect("sent");
             }
         }
     });
@@ -170,10 +170,10 @@ async fn two_servers_need_only_their_ports() {
         let port = address.rsplit(':').next().expect("a port");
         let process = Process::start(env!("CARGO_BIN_EXE_primes-server"), [("PRIMES_PORT", port)]);
         let mut stream = until(&process, async || TcpStream::connect(&address).await.ok()).await;
-        assert_eq!(ask(&mut stream, "7\n").await, "is prime\n");
+        assert_eq!(request(&mut stream, "7\n").await, "is prime\n");
         servers.push((process, stream));
     }
     for (_, stream) in &mut servers {
-        assert_eq!(ask(stream, "8\n").await, "is not prime\n");
+        assert_eq!(request(stream, "8\n").await, "is not prime\n");
     }
 }

@@ -1,41 +1,43 @@
-//! The rules of the primes server that `ensemble test primes --bug NAME` breaks.
+//! The bugs that `ensemble test primes --bug NAME` injects, to show that the checker finds them.
 
 use fault_test::{InjectedBug, cut, respond_to_each, swap_responses};
 use num_bigint::BigUint;
 use serde_json::Value;
 
-use super::{answer, line, request};
+use super::{expected_response, line, random_request};
 
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "ignore-newline",
-        about: "The server answers before the whole line has arrived",
+        about: "The server responds before the whole line has arrived",
         run: |seed| {
-            respond_to_each(seed, request, |random, input| answer(cut(random, line(input))))
+            respond_to_each(seed, random_request, |random, input| {
+                expected_response(cut(random, line(input)))
+            })
         },
     },
     InjectedBug {
-        name: "swap-answers",
-        about: "Two clients get each other's answers",
-        run: |seed| swap_responses(seed, request, |input| answer(line(input))),
+        name: "swap-responses",
+        about: "Two clients get each other's responses",
+        run: |seed| swap_responses(seed, random_request, |input| expected_response(line(input))),
     },
     InjectedBug {
         name: "trust-fermat",
         about: "The server trusts a test that some composite numbers pass, such as 341",
-        run: |seed| respond_to_each(seed, request, |_, input| test_by_fermat(line(input))),
+        run: |seed| respond_to_each(seed, random_request, |_, input| fermat_test(line(input))),
     },
 ];
 
-/// Fermat: 2 to the power of a prime leaves the remainder 2.
-fn test_by_fermat(line: &str) -> Value {
-    let right = answer(line);
+/// The Fermat test to base 2: if `n` is prime, then `2^n mod n` is 2.
+fn fermat_test(line: &str) -> Value {
+    let expected = expected_response(line);
     let two = BigUint::from(2_u8);
     let number = line.parse::<BigUint>().ok().filter(|number| *number > two);
     match number {
-        Some(number) if right == "is not prime" && two.modpow(&number, &number) == two => {
+        Some(number) if expected == "is not prime" && two.modpow(&number, &number) == two => {
             "is prime".into()
         }
-        Some(_) | None => right,
+        Some(_) | None => expected,
     }
 }
 
@@ -44,9 +46,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn judge_finds_every_flaw_and_nothing_else() {
+    fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
-            respond_to_each(seed, request, |_, input| answer(line(input)))
+            respond_to_each(seed, random_request, |_, input| expected_response(line(input)))
         });
     }
 }
