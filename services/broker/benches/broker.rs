@@ -1,4 +1,4 @@
-//! Measures the broker beside the proxy of libzmq, with the same clients and workers.
+//! Benchmarks the broker against the proxy of libzmq, with the same clients and workers.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,9 +24,9 @@ struct Cli {
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Part {
-    /// 8 clients, each of which waits for an answer before it asks again
+    /// 8 clients, each with one request in flight
     LockStep,
-    /// 1 client with 1,000 requests under way
+    /// 1 client with 1,000 requests in flight
     Window,
 }
 
@@ -69,16 +69,16 @@ impl Side {
         seconds: f64,
     ) -> anyhow::Result<()> {
         let mut command = Command::new(libzmq);
-        command.args(["ask", &self.address]);
+        command.args(["request", &self.address]);
         command.args([clients.to_string(), window.to_string(), seconds.to_string()]);
-        let asking = async {
+        let round = async {
             let output = tokio::task::spawn_blocking(move || command.output()).await??;
             let error = String::from_utf8_lossy(&output.stderr);
             ensure!(output.status.success(), "the clients failed: {error}");
             let answered = String::from_utf8(output.stdout)?.trim().parse()?;
             Ok(Tally { seconds, answered, ..Tally::default() })
         };
-        self.rounds.run(asking).await
+        self.rounds.run(round).await
     }
 }
 
@@ -93,7 +93,7 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     ours.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on");
     ours.env("BROKER_SERVICE_PORT", ports[0].port().to_string());
     ours.env("BROKER_SIDE_PORT", ports[1].port().to_string());
-    // The four ports of the lab.
+    // The four compat sockets.
     ours.args(ports[2..6].iter().map(|address| address.port().to_string()));
     let (front, back) = (ports[6], ports[7]);
     let mut proxy = Command::new(libzmq);
@@ -108,10 +108,10 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
         }
     }
     let [ours, peer] = sides.map(|side| side.rounds);
-    let title = format!("{clients} libzmq clients, {window} requests under way each, 2 workers");
+    let title = format!("{clients} libzmq clients, {window} requests in flight each, 2 workers");
     let mut section = Section::new(title, "the proxy of libzmq");
-    section.add(ours.beside(&peer, "answers").goal(Goal::RatioAtLeast(goal)));
+    section.add(ours.beside(&peer, "replies").goal(Goal::RatioAtLeast(goal)));
     let [cost, peer_cost] = [&ours, &peer].map(|rounds| rounds.cost_us()[0]);
-    section.add(Figure::new("processor time an answer", "µs", cost).against(peer_cost));
+    section.add(Figure::new("CPU time per reply", "µs", cost).against(peer_cost));
     Ok(vec![section])
 }

@@ -1,4 +1,4 @@
-// What the benchmark runs of libzmq: its broker, a worker and the clients. The worker and the clients
+// The libzmq side of the benchmark: its proxy, a worker and the clients. The worker and the clients
 // are the same for both brokers.
 //
 //   cc -O2 libzmq.c -lzmq -lpthread
@@ -36,26 +36,26 @@ static void *open_socket(int type, const char *endpoint, int binds) {
   return socket;
 }
 
-static void ask(void *socket) {
+static void send_request(void *socket) {
   check(zmq_send(socket, "", 0, ZMQ_SNDMORE) < 0, "sending");
   check(zmq_send(socket, "isprime 7", 9, 0) < 0, "sending");
 }
 
-// Keeps `window` requests under way, and returns the number of answers.
+// Keeps `window` requests in flight, and returns the number of replies.
 static void *client(void *unused) {
   void *socket = open_socket(ZMQ_DEALER, address, 0);
-  int patience = 10000;
-  zmq_setsockopt(socket, ZMQ_RCVTIMEO, &patience, sizeof patience);
-  for (int i = 0; i < window; i++) ask(socket);
-  long answers = 0;
+  int timeout_ms = 10000;
+  zmq_setsockopt(socket, ZMQ_RCVTIMEO, &timeout_ms, sizeof timeout_ms);
+  for (int i = 0; i < window; i++) send_request(socket);
+  long replies = 0;
   char text[64];
-  for (double end = now() + seconds; answers % 64 || now() < end; answers++) {
+  for (double end = now() + seconds; replies % 64 || now() < end; replies++) {
     check(zmq_recv(socket, text, sizeof text, 0) != 0, "an empty frame");
-    check(zmq_recv(socket, text, sizeof text, 0) != 10, "an answer");
-    ask(socket);
+    check(zmq_recv(socket, text, sizeof text, 0) != 10, "a reply");
+    send_request(socket);
   }
   zmq_close(socket);
-  return (void *)answers;
+  return (void *)replies;
 }
 
 int main(int count, char **arguments) {
@@ -69,22 +69,22 @@ int main(int count, char **arguments) {
     char text[64];
     int length;
     while ((length = zmq_recv(socket, text, sizeof text, 0)) >= 0) {
-      // Our broker begins with an empty request, to learn the first word of the others.
+      // Our broker begins with an empty request, to learn the name of the worker's service.
       if (length) zmq_send(socket, "7 is prime", 10, 0);
       else zmq_send(socket, "isprime", 7, 0);
     }
     return 1;
   }
-  if (count != 6 || strcmp(arguments[1], "ask")) return 2;
+  if (count != 6 || strcmp(arguments[1], "request")) return 2;
   address = arguments[2], window = atoi(arguments[4]), seconds = atof(arguments[5]);
   int clients = atoi(arguments[3]);
   pthread_t threads[clients];
   for (int i = 0; i < clients; i++) pthread_create(&threads[i], NULL, client, NULL);
   long sum = 0;
   for (int i = 0; i < clients; i++) {
-    void *answers;
-    pthread_join(threads[i], &answers);
-    sum += (long)answers;
+    void *replies;
+    pthread_join(threads[i], &replies);
+    sum += (long)replies;
   }
   printf("%ld\n", sum);
   return 0;

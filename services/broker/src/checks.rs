@@ -6,17 +6,17 @@ use serde_json::Value;
 pub(crate) fn all() -> Box<dyn Checks> {
     Box::new(ViewChecks::new(&[(
         "broker/no-loss",
-        "Every request has an answer, waits, or is assigned to a worker",
+        "Every request has a reply, waits, or is assigned to a worker",
         no_loss,
     )]))
 }
 
 fn no_loss(view: &Value) -> Option<Result<(), String>> {
     let received = field(view, "received")?;
-    let states = ["answered", "failed", "waiting", "assigned"];
+    let states = ["succeeded", "failed", "waiting", "assigned"];
     let known = states.iter().map(|state| field(view, state)).sum::<Option<u64>>()?;
-    let wrong = || format!("{received} requests were received, and {known} are accounted for");
-    Some(if known == received { Ok(()) } else { Err(wrong()) })
+    let violation = || format!("{received} requests were received, and {known} are accounted for");
+    Some(if known == received { Ok(()) } else { Err(violation()) })
 }
 
 #[cfg(test)]
@@ -29,11 +29,11 @@ mod tests {
     fn lost_requests_are_a_violation() {
         let view = |received| {
             json!({
-                "received": received, "answered": 5, "failed": 1, "waiting": 2, "assigned": 1
+                "received": received, "succeeded": 5, "failed": 1, "waiting": 2, "assigned": 1
             })
         };
         assert_eq!(no_loss(&view(9)), Some(Ok(())));
         assert!(no_loss(&view(10)).is_some_and(|result| result.is_err()));
-        assert_eq!(no_loss(&json!({ "answered": 1 })), None);
+        assert_eq!(no_loss(&json!({ "succeeded": 1 })), None);
     }
 }

@@ -1,28 +1,29 @@
-//! A client of the service port, or of the sockets of any server of the lab.
+//! A client of the service port, or of any server with the sockets of the course document
+//! (`docs/origin.md`).
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 
-use crate::lab::Question;
+use crate::compat::CompatRequest;
 use crate::zmtp::{self, Connection, error_of};
 
-/// A connection that has one request at a time.
+/// A connection with one request in flight at a time, like a REQ socket.
 #[derive(Debug)]
 pub struct Client {
     inputs: Connection,
-    /// The lab's `client_outputs`. The service port needs none.
+    /// The compat socket `client_outputs`. The service port needs none.
     outputs: Option<Connection>,
 }
 
 impl Client {
-    /// Connects to the first address that accepts. The lab's `client_outputs` is the address after
-    /// it, or else the next port.
+    /// Connects to the first address that accepts. If that is the compat socket `client_inputs`,
+    /// `client_outputs` is the next address, or else the next port.
     ///
     /// # Errors
     ///
     /// No address accepts a client.
     pub async fn connect(addresses: &[String]) -> anyhow::Result<Self> {
-        let mut problems = Vec::new();
+        let mut errors = Vec::new();
         for (position, address) in addresses.iter().enumerate() {
             match Connection::open(address, "REQ").await {
                 Ok(inputs) if inputs.peer.is("REP") => {
@@ -34,37 +35,37 @@ impl Client {
                     return Ok(Self { inputs, outputs: Some(outputs) });
                 }
                 Ok(inputs) => return Ok(Self { inputs, outputs: None }),
-                Err(error) => problems.push(format!("{address}: {error}")),
+                Err(error) => errors.push(format!("{address}: {error}")),
             }
         }
-        bail!("{}", problems.join(", "))
+        bail!("{}", errors.join(", "))
     }
 
-    /// Sends a request, and returns the frames of its answer. The caller sets the deadline.
+    /// Sends a request, and returns the frames of its reply. The caller must apply a timeout.
     ///
     /// # Errors
     ///
-    /// The connection is lost, or the answer is an error.
-    pub async fn ask(&mut self, line: Bytes) -> anyhow::Result<Vec<Bytes>> {
+    /// The connection is lost, or the reply is an error.
+    pub async fn request(&mut self, line: Bytes) -> anyhow::Result<Vec<Bytes>> {
         let request = [line];
-        // An empty frame separates a request from the addresses before it.
+        // An empty delimiter frame separates the envelope from the body.
         self.inputs.send(&[Bytes::new()], &request).await?;
-        let (_, mut answer) = zmtp::split_envelope(self.inputs.receive().await?, false);
+        let (_, mut reply) = zmtp::split_envelope(self.inputs.receive().await?, false);
         if let Some(outputs) = &mut self.outputs
-            && error_of(&answer).is_none()
+            && error_of(&reply).is_none()
         {
-            // All clients of the lab receive all answers, and some servers echo requests.
-            let question = Question::of_request(&request);
-            answer = loop {
+            // All legacy clients receive all replies, and some servers echo requests.
+            let compat_request = CompatRequest::from_request(&request);
+            reply = loop {
                 let message = outputs.receive().await?;
-                if message != request && Question::of_answer(&message) == question {
+                if message != request && CompatRequest::from_reply(&message) == compat_request {
                     break message;
                 }
             };
         }
-        match error_of(&answer) {
+        match error_of(&reply) {
             Some(reason) => bail!("{reason}"),
-            None => Ok(answer),
+            None => Ok(reply),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `ensemble broker …`, in the terminal, the shell and the console.
+//! The commands `ensemble broker …`. The terminal, the shell and the console share them.
 
 use bytes::Bytes;
 use clap::Parser;
@@ -8,8 +8,8 @@ use tokio::time::timeout;
 
 use crate::PANEL;
 use crate::client::Client;
-use crate::lab::Question;
-use crate::worker::{GCD, IS_PRIME, Skill};
+use crate::compat::CompatRequest;
+use crate::worker::{GCD, Handler, IS_PRIME};
 
 /// The commands of the broker.
 pub static COMMANDS: Commands = Commands::of::<Broker>();
@@ -23,27 +23,27 @@ pub static COMMANDS: Commands = Commands::of::<Broker>();
   ensemble broker gcd 12 18
   ensemble broker --endpoints 127.0.0.1:5555,127.0.0.1:5556 gcd 12 18
 
---endpoints takes the service port, or client_inputs and client_outputs of any server of the lab.
+--endpoints takes the service port, or client_inputs and client_outputs of a legacy server.
 client_outputs is the port after client_inputs unless it is given."
 )]
 enum Broker {
-    /// Find out which numbers are prime
+    /// Test numbers for primality
     Isprime {
-        /// Whole numbers of at most 1,000 digits
+        /// Integers of at most 1,000 digits
         #[arg(required = true, allow_negative_numbers = true)]
         numbers: Vec<String>,
     },
     /// Compute the greatest common divisor of two numbers
     #[command(allow_negative_numbers = true)]
     Gcd {
-        /// A whole number of at most 1,000 digits
+        /// An integer of at most 1,000 digits
         a: String,
-        /// Another one
+        /// The second integer
         b: String,
     },
     /// Send any request, for workers of your own
-    Ask {
-        /// The request; its first word says which workers can answer it
+    Request {
+        /// The request; its first word names the service
         #[arg(required = true)]
         request: Vec<String>,
     },
@@ -62,33 +62,34 @@ impl Run for Broker {
                 numbers.iter().map(|number| line(&IS_PRIME, number)).collect::<Result<_, _>>()?
             }
             Self::Gcd { a, b } => vec![line(&GCD, &format!("{a} {b}"))?],
-            Self::Ask { request } => vec![request.join(" ").into()],
+            Self::Request { request } => vec![request.join(" ").into()],
             Self::Check(check) => return check.run(session, &PANEL).await,
         };
         let mut client = connect(session).await?;
         for line in lines {
             let request = String::from_utf8_lossy(&line).into_owned();
-            let frames = timeout(session.deadline(), client.ask(line)).await.map_err(|_| {
-                Failure::new(format!("{request:.80}: no answer within {:?}", session.deadline()))
+            let deadline = session.deadline();
+            let frames = timeout(deadline, client.request(line)).await.map_err(|_| {
+                Failure::new(format!("{request:.80}: no reply within {deadline:?}"))
                     .remedy("start a worker for it, or raise --timeout")
             })??;
-            let answer = frames.join(&b'\n');
+            let reply = frames.join(&b'\n');
             let mut json = Map::from_iter([("request".to_owned(), request.into())]);
-            command::bytes::put(&mut json, "answer", &answer);
-            // A binary answer is escaped, so that no byte is lost.
+            command::bytes::put(&mut json, "reply", &reply);
+            // A binary reply is escaped, so that no byte is lost.
             let text =
-                String::from_utf8(answer).unwrap_or_else(|it| command::bytes::shown(it.as_bytes()));
+                String::from_utf8(reply).unwrap_or_else(|it| command::bytes::shown(it.as_bytes()));
             session.answer(text, json).await;
         }
         Ok(())
     }
 }
 
-/// Builds a request of the lab. It is checked here, because the lab's workers ignore a malformed
-/// line, and a simple server then waits for ever.
-fn line(skill: &Skill, numbers: &str) -> Result<Bytes, Failure> {
-    let question = Question::of_request(&[format!("{} {numbers}", skill.kind).into()]);
-    Ok(question.ok_or_else(|| Failure::new(skill.remedy()))?.frames().remove(0))
+/// Builds a compat request. It is validated here, because legacy workers ignore a malformed line,
+/// and a simple server then waits forever.
+fn line(handler: &Handler, numbers: &str) -> Result<Bytes, Failure> {
+    let request = CompatRequest::from_request(&[format!("{} {numbers}", handler.service).into()]);
+    Ok(request.ok_or_else(|| Failure::new(handler.remedy()))?.frames().remove(0))
 }
 
 async fn connect(session: &Session) -> Result<Client, Failure> {
@@ -103,6 +104,6 @@ async fn connect(session: &Session) -> Result<Client, Failure> {
         Ok(Err(error)) => format!("{error:#}"),
         Err(_) => format!("{}: no ZeroMQ handshake in time", addresses.join(", ")),
     };
-    let remedy = "use the broker's service port (5559) or the lab's client_inputs (5555)";
+    let remedy = "use the broker's service port (5559) or client_inputs (5555)";
     Err(Failure::new(reason).remedy(remedy).unreachable())
 }

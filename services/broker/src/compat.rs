@@ -1,8 +1,9 @@
-//! Matches the answers of the lab's workers with requests, without any I/O.
+//! Correlates the replies of legacy workers with requests, without any I/O.
 //!
-//! Messages on the lab's sockets carry no request id. But the lab's two answers repeat their
-//! question: `7 is prime` can only answer `isprime 7`. This lets the broker return such an answer
-//! to a client of the service port, and publish one answer when several workers give it.
+//! Messages on the sockets of the course document (`docs/origin.md`) carry no request id. But its
+//! two replies repeat their request: `7 is prime` can only belong to `isprime 7`. This lets the
+//! broker return such a reply to a client of the service port, and drop duplicates when several
+//! workers reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,44 +11,44 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::queue::RequestId;
-use crate::worker::{DIGITS_LIMIT, GCD, IS_PRIME};
+use crate::worker::{GCD, IS_PRIME, MAX_DIGITS};
 
-/// Answers are matched for this long after the last time that their question was asked.
+/// Replies are correlated for this long after their request was last sent.
 const RETENTION: Duration = Duration::from_secs(60);
-/// Above this many questions, the answered ones are forgotten early.
-const QUESTIONS_LIMIT: usize = 20_000;
+/// Above this many entries, those without a pending request expire early.
+const MAX_ENTRIES: usize = 20_000;
 
-/// `isprime N` or `gcd A B`, with single spaces and without leading zeros.
+/// `isprime N` or `gcd A B` in canonical form: with single spaces and without leading zeros.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Question(String);
+pub(crate) struct CompatRequest(String);
 
-impl Question {
-    /// Parses a request. `None` if it is not one of the lab's two.
-    pub(crate) fn of_request(frames: &[Bytes]) -> Option<Self> {
+impl CompatRequest {
+    /// Parses a request. Returns `None` if it is neither `isprime N` nor `gcd A B`.
+    pub(crate) fn from_request(frames: &[Bytes]) -> Option<Self> {
         match words(frames)?[..] {
-            ["isprime", number] => Self::new(IS_PRIME.kind, &[number]),
-            ["gcd", a, b] => Self::new(GCD.kind, &[a, b]),
+            ["isprime", number] => Self::new(IS_PRIME.service, &[number]),
+            ["gcd", a, b] => Self::new(GCD.service, &[a, b]),
             _ => None,
         }
     }
 
-    /// Returns the question that an answer repeats.
-    pub(crate) fn of_answer(frames: &[Bytes]) -> Option<Self> {
+    /// Returns the request that a reply repeats.
+    pub(crate) fn from_reply(frames: &[Bytes]) -> Option<Self> {
         match words(frames)?[..] {
             [number, "is", "prime"] | [number, "is", "not", "prime"] => {
-                Self::new(IS_PRIME.kind, &[number])
+                Self::new(IS_PRIME.service, &[number])
             }
-            ["gcd", "for", a, b, "is", _] => Self::new(GCD.kind, &[a, b]),
+            ["gcd", "for", a, b, "is", _] => Self::new(GCD.service, &[a, b]),
             _ => None,
         }
     }
 
-    fn new(kind: &str, numbers: &[&str]) -> Option<Self> {
-        let mut line = kind.to_owned();
+    fn new(service: &str, numbers: &[&str]) -> Option<Self> {
+        let mut line = service.to_owned();
         for number in numbers {
             let digits = number.strip_prefix(['-', '+']).unwrap_or(number);
             let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
-            if !is_number || digits.is_empty() || number.len() > DIGITS_LIMIT {
+            if !is_number || digits.is_empty() || number.len() > MAX_DIGITS {
                 return None;
             }
             match digits.trim_start_matches('0') {
@@ -59,24 +60,24 @@ impl Question {
         Some(Self(line))
     }
 
-    /// The request in the form that every worker of the lab can parse.
+    /// Returns the request in the form that every legacy worker can parse.
     pub(crate) fn frames(&self) -> Vec<Bytes> {
         vec![self.0.clone().into()]
     }
 }
 
-/// The first words of a message of one frame: one more than the longest answer has.
+/// Returns the first words of a single-frame message: one more than the longest reply has.
 fn words(frames: &[Bytes]) -> Option<Vec<&str>> {
     let [line] = frames else { return None };
     Some(str::from_utf8(line).ok()?.split_ascii_whitespace().take(7).collect())
 }
 
-/// What an answer of a lab worker is for.
+/// The destination of a legacy worker's reply.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Match {
+pub(crate) enum Route {
     /// A request in the queue.
     Request(RequestId),
-    /// All clients of the lab.
+    /// All legacy clients.
     Publish,
     /// Another worker was faster.
     Duplicate,
@@ -85,52 +86,57 @@ pub(crate) enum Match {
 #[derive(Debug, Default)]
 struct Entry {
     requests: BTreeSet<RequestId>,
-    /// Unanswered lines of the lab's clients that are not in the queue.
-    lines: usize,
-    asked: Duration,
+    /// Pending requests of legacy clients that are not in the queue.
+    unqueued: usize,
+    sent_at: Duration,
 }
 
-/// The questions that were sent to the lab's workers.
+/// The requests that were sent to legacy workers.
 #[derive(Debug, Default)]
-pub(crate) struct Lab(BTreeMap<Question, Entry>);
+pub(crate) struct Correlator(BTreeMap<CompatRequest, Entry>);
 
-impl Lab {
-    /// Records a question, with its id if it is in the queue. Returns false if that id is known.
-    pub(crate) fn ask(&mut self, now: Duration, question: Question, id: Option<RequestId>) -> bool {
-        let entry = self.0.entry(question).or_default();
-        entry.asked = now;
-        entry.lines += usize::from(id.is_none());
+impl Correlator {
+    /// Records a request, with its id if it is in the queue. Returns false if that id is known.
+    pub(crate) fn record(
+        &mut self,
+        now: Duration,
+        request: CompatRequest,
+        id: Option<RequestId>,
+    ) -> bool {
+        let entry = self.0.entry(request).or_default();
+        entry.sent_at = now;
+        entry.unqueued += usize::from(id.is_none());
         id.is_none_or(|id| entry.requests.insert(id))
     }
 
-    /// Matches an answer. `is_open` says whether a request of the queue still needs one.
-    pub(crate) fn answer(
+    /// Routes a reply. `is_pending` returns whether a request of the queue still needs one.
+    pub(crate) fn route(
         &mut self,
         frames: &[Bytes],
-        is_open: impl Fn(RequestId) -> bool,
-    ) -> Match {
-        let entry = Question::of_answer(frames).and_then(|question| self.0.get_mut(&question));
-        let Some(entry) = entry else { return Match::Publish };
+        is_pending: impl Fn(RequestId) -> bool,
+    ) -> Route {
+        let entry = CompatRequest::from_reply(frames).and_then(|request| self.0.get_mut(&request));
+        let Some(entry) = entry else { return Route::Publish };
         while let Some(id) = entry.requests.pop_first() {
-            if is_open(id) {
-                return Match::Request(id);
+            if is_pending(id) {
+                return Route::Request(id);
             }
         }
-        if entry.lines == 0 {
-            return Match::Duplicate;
+        if entry.unqueued == 0 {
+            return Route::Duplicate;
         }
-        entry.lines -= 1;
-        Match::Publish
+        entry.unqueued -= 1;
+        Route::Publish
     }
 
-    /// Forgets old questions. Their answers are then published like any other message.
+    /// Forgets old requests. Their replies are then published like any other message.
     pub(crate) fn expire(&mut self, now: Duration) {
-        let is_full = self.0.len() > QUESTIONS_LIMIT;
+        let is_full = self.0.len() > MAX_ENTRIES;
         self.0.retain(|_, entry| {
-            let is_answered = entry.requests.is_empty() && entry.lines == 0;
-            now < entry.asked + RETENTION && !(is_full && is_answered)
+            let is_done = entry.requests.is_empty() && entry.unqueued == 0;
+            now < entry.sent_at + RETENTION && !(is_full && is_done)
         });
-        if self.0.len() > QUESTIONS_LIMIT {
+        if self.0.len() > MAX_ENTRIES {
             self.0.clear();
         }
     }
@@ -140,37 +146,39 @@ impl Lab {
 mod tests {
     use super::*;
 
-    fn question(line: &'static str) -> Option<Question> {
-        Question::of_request(&[line.into()])
+    fn parse(line: &'static str) -> Option<CompatRequest> {
+        CompatRequest::from_request(&[line.into()])
     }
 
     #[test]
-    fn answers_repeat_their_question() {
-        for (request, answer) in [
+    fn replies_repeat_their_request() {
+        for (request, reply) in [
             ("isprime 007", "7 is prime"),
             ("isprime -8\n", "-8 is not prime"),
             ("gcd  +12 0", "gcd for 12 0 is 12"),
         ] {
-            assert!(question(request).is_some(), "{request}");
-            assert_eq!(question(request), Question::of_answer(&[answer.into()]));
+            assert!(parse(request).is_some(), "{request}");
+            assert_eq!(parse(request), CompatRequest::from_reply(&[reply.into()]));
         }
         for malformed in ["", "isprime", "isprime -", "isprime 7 8", "gcd a b", "hello"] {
-            assert_eq!(question(malformed), None);
+            assert_eq!(parse(malformed), None);
         }
     }
 
     #[test]
-    fn each_request_gets_one_answer_however_many_workers_give_it() {
-        let (mut lab, seven) = (Lab::default(), question("isprime 7").unwrap());
+    fn each_request_gets_one_reply_however_many_workers_send_it() {
+        let (mut correlator, seven) = (Correlator::default(), parse("isprime 7").unwrap());
         for id in [Some(1), Some(2), None] {
-            assert!(lab.ask(Duration::ZERO, seven.clone(), id));
+            assert!(correlator.record(Duration::ZERO, seven.clone(), id));
         }
-        let answer = |lab: &mut Lab, text: &'static str| lab.answer(&[text.into()], |id| id == 2);
-        assert_eq!(answer(&mut lab, "8 is not prime"), Match::Publish);
-        for expected in [Match::Request(2), Match::Publish, Match::Duplicate] {
-            assert_eq!(answer(&mut lab, "7 is prime"), expected);
+        let reply = |correlator: &mut Correlator, text: &'static str| {
+            correlator.route(&[text.into()], |id| id == 2)
+        };
+        assert_eq!(reply(&mut correlator, "8 is not prime"), Route::Publish);
+        for expected in [Route::Request(2), Route::Publish, Route::Duplicate] {
+            assert_eq!(reply(&mut correlator, "7 is prime"), expected);
         }
-        lab.expire(RETENTION);
-        assert_eq!(answer(&mut lab, "7 is prime"), Match::Publish);
+        correlator.expire(RETENTION);
+        assert_eq!(reply(&mut correlator, "7 is prime"), Route::Publish);
     }
 }

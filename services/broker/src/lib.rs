@@ -1,23 +1,29 @@
-//! A ZeroMQ broker: clients send lines such as `isprime 7` or `gcd 12 18`, and workers answer them.
+//! A ZeroMQ broker: clients send requests such as `isprime 7` or `gcd 12 18`, and workers reply.
+//!
+//! It follows Pieter Hintjens, *ZeroMQ: The Guide*, chapter 4: a queue that retries on another
+//! worker (Paranoid Pirate), with workers that are chosen by a service name (Majordomo). It does
+//! not use the wire formats of these patterns. The compat sockets are the four of the course
+//! document (`docs/origin.md`).
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `queue.rs` | which worker does which request, also when one fails; without any I/O |
+//! | `queue.rs` | assigns requests to workers, and retries them; without any I/O |
 //! | `router.rs` | the five sockets of the broker, and where each message goes |
-//! | `lab.rs`, `topics.rs` | how the lab's answers find their requests, and subscriptions |
-//! | `server.rs`, `outbox.rs` | the connections, and what waits for a slow peer |
-//! | `client.rs` | a client of the service port or of the lab's sockets |
+//! | `compat.rs` | correlates the replies of legacy workers with requests |
+//! | `topics.rs` | the subscriptions of a subscriber |
+//! | `server.rs`, `outbox.rs` | the connections, and the send queue of each peer |
+//! | `client.rs` | a client of the service port or of the compat sockets |
 //! | `worker.rs` | a worker, and what it computes |
-//! | `zmtp.rs` | the wire protocol of ZeroMQ |
+//! | `zmtp.rs` | ZMTP, the wire protocol of ZeroMQ |
 //! | `role.rs` | the processes `broker`, `broker-prime` and `broker-gcd`, and their settings |
 //! | `commands.rs` | `ensemble broker …`, which is also the form in the console |
-//! | `checks.rs` | its guarantee, checked on the state that the broker reports |
-//! | `workload.rs` | what `ensemble test broker` does, and the rules that it can break |
+//! | `checks.rs` | the guarantee, checked against the view that the broker reports |
+//! | `workload.rs` | the fault test `ensemble test broker`, and its injected bugs |
 
 mod checks;
 mod client;
 mod commands;
-mod lab;
+mod compat;
 mod outbox;
 mod queue;
 mod role;
@@ -39,8 +45,8 @@ pub use self::workload::WORKLOAD;
 pub static PANEL: Panel = Panel {
     system: "broker",
     title: "Broker",
-    about: "Hands requests to workers, which test numbers and compute common divisors. When a \
-            worker dies, another one does its requests.",
+    about: "Routes requests to workers, which test numbers and compute common divisors. When a \
+            worker dies, another one takes over its requests.",
     scripts: &[],
     checks: checks::all,
 };

@@ -14,12 +14,13 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
-/// The memory that a queued message needs beside its bytes.
+/// The memory that a queued message needs in addition to its bytes.
 pub(crate) const MESSAGE_OVERHEAD: usize = 256;
 /// Short messages are written together, up to this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A queue of encoded messages. Clones share it. PendingRequests check [`Outbox::bytes`] to bound it.
+/// A queue of encoded messages. Clones share it. Callers check [`Outbox::bytes`] against their
+/// high-water mark.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox(Arc<Inner>);
 

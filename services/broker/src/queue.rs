@@ -1,8 +1,9 @@
-//! Which worker does which request, without any I/O.
+//! Assigns requests to workers, without any I/O.
 //!
-//! Clients take turns, and a request goes to the worker of its kind that has the fewest. When a
-//! worker dies or stalls, others do its requests. So a request may be done more than once, and must
-//! be safe to repeat. It has exactly one answer: that of the fastest worker, or an error.
+//! Clients are served round robin (fair queuing), and a request goes to the least busy worker of
+//! its service. When a worker dies or stalls, its requests are retried on others. So a request may
+//! be processed more than once, and must be idempotent. It gets exactly one reply: that of the
+//! fastest worker, or an error.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,21 +14,21 @@ use serde::Serialize;
 use crate::outbox::MESSAGE_OVERHEAD;
 use crate::zmtp::size;
 
-/// A worker gets as many requests in advance as it has answered in this time. So a fast worker
-/// never waits for the next request, and no request waits behind a slow one.
+/// A worker prefetches as many requests as it has completed in this time. So a fast worker never
+/// waits for the next request, and no request waits behind a slow one.
 const PREFETCH_PERIOD: Duration = Duration::from_millis(10);
-/// The most requests that a worker gets in advance.
+/// The maximum number of requests that a worker prefetches.
 const PREFETCH_LIMIT: usize = 250;
-/// The server stops reading from a client that has this many requests without an answer.
+/// The server stops reading from a client that has this many pending requests.
 const CLIENT_LIMIT: usize = 1000;
-/// A request is given up after so many workers died while they did it.
-const DEATHS_LIMIT: u8 = 3;
-/// Only so many bytes of a first word count.
-const KIND_LIMIT: usize = 100;
+/// A request fails as a poison message after this many workers died while processing it.
+const MAX_WORKER_DEATHS: u8 = 3;
+/// Longer service names are truncated to this many bytes.
+const MAX_SERVICE_NAME_BYTES: usize = 100;
 
-/// The number of a connection.
+/// Identifies a connection.
 pub(crate) type PeerId = u64;
-/// The number of a request, in order of arrival.
+/// Identifies a request. Ids ascend in order of arrival.
 pub(crate) type RequestId = u64;
 
 /// The settings of the same names in `role.rs`.
@@ -40,7 +41,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// For simulations, which reach none of them by accident.
+    /// Limits for simulations, which reach none of them by accident.
     pub(crate) const SIMULATED: Self = Self {
         max_message_bytes: 1 << 16,
         max_queue_bytes: 1 << 20,
@@ -49,34 +50,33 @@ impl Limits {
     };
 }
 
-/// The client that sent a request.
+/// The destination of a reply: the client that sent the request.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Caller {
+pub(crate) struct ReturnAddress {
     pub(crate) peer: PeerId,
-    /// The frames that the answer begins with. `None` for a client of the lab, whose answer is
-    /// published.
+    /// The reply envelope. `None` for a legacy client, whose reply is published.
     pub(crate) envelope: Option<Vec<Bytes>>,
 }
 
-/// What the broker must send.
+/// A message that the broker must send.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Effect {
     Assign(PeerId, RequestId, Vec<Bytes>),
-    Answer(Caller, Vec<Bytes>),
-    /// Answers with an error of the broker.
-    Fail(Caller, String),
+    Reply(ReturnAddress, Vec<Bytes>),
+    /// Replies with an error of the broker.
+    Fail(ReturnAddress, String),
 }
 
 #[derive(Debug)]
 struct Request {
-    caller: Caller,
-    kind: Bytes,
+    return_address: ReturnAddress,
+    service: Bytes,
     body: Vec<Bytes>,
-    /// The memory that it needs.
+    /// The memory that the request needs.
     bytes: usize,
     arrived: Duration,
-    deaths: u8,
-    /// Idle workers that got it because another worker stalled.
+    worker_deaths: u8,
+    /// The number of backup executions, started on idle workers because another one stalled.
     backups: u32,
     /// No further backup starts before this time.
     next_backup: Duration,
@@ -84,39 +84,39 @@ struct Request {
 
 #[derive(Debug, Default)]
 struct Worker {
-    kind: Bytes,
-    /// It does the first one. Other workers may have answered some of them.
+    service: Bytes,
+    /// The worker processes the first one. Other workers may have completed some of them.
     requests: VecDeque<RequestId>,
-    /// When it began the first one.
-    began: Duration,
-    /// The times of its last answers.
-    answers: VecDeque<Duration>,
+    /// When the worker started its first request.
+    started: Duration,
+    /// The times of its latest replies.
+    replies: VecDeque<Duration>,
     /// It has spent more than the stall timeout on its first request.
     is_stalled: bool,
 }
 
 impl Worker {
     fn has_room(&self, now: Duration) -> bool {
-        let old = self.answers.partition_point(|&time| time + PREFETCH_PERIOD <= now);
-        self.requests.len() <= self.answers.len() - old
+        let old = self.replies.partition_point(|&time| time + PREFETCH_PERIOD <= now);
+        self.requests.len() <= self.replies.len() - old
     }
 }
 
-/// The requests of one client that have no answer.
+/// The pending requests of one client.
 #[derive(Debug, Default)]
 struct Backlog {
     requests: BTreeSet<RequestId>,
     bytes: usize,
 }
 
-/// The requests of one kind that have no worker.
+/// The requests of one service that are not assigned to a worker.
 #[derive(Debug, Default)]
-struct Waiting {
+struct ServiceQueue {
     requests: BTreeSet<(PeerId, RequestId)>,
     last_client: PeerId,
 }
 
-impl Waiting {
+impl ServiceQueue {
     /// Takes the oldest request of the next client, round robin.
     fn pop(&mut self) -> Option<RequestId> {
         let next = self.requests.range((self.last_client + 1, 0)..).next();
@@ -127,24 +127,24 @@ impl Waiting {
     }
 }
 
-/// What observers see.
+/// The state that the queue reports to the console, the metrics and the checks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct View {
-    /// The number of workers of each kind.
+    /// The number of workers of each service.
     pub(crate) workers: BTreeMap<String, usize>,
     /// Workers that make no progress.
     pub(crate) stalled_workers: usize,
     /// Requests since the start.
     pub(crate) received: u64,
-    /// Those that a worker has answered.
-    pub(crate) answered: u64,
-    /// Those that were answered with an error of the broker.
+    /// Requests that got the reply of a worker.
+    pub(crate) succeeded: u64,
+    /// Requests that got an error of the broker.
     pub(crate) failed: u64,
-    /// Those that were taken from a dead or stalled worker.
+    /// Requests that were reassigned from a dead or stalled worker.
     pub(crate) retried: u64,
-    /// Those that wait for a worker.
+    /// Requests that wait for a worker.
     pub(crate) waiting: usize,
-    /// Those that a worker has.
+    /// Requests that are assigned to a worker.
     pub(crate) assigned: usize,
 }
 
@@ -155,17 +155,18 @@ pub(crate) struct Queue {
     /// The memory that all requests need.
     bytes: usize,
     backlogs: BTreeMap<PeerId, Backlog>,
-    waiting: BTreeMap<Bytes, Waiting>,
+    waiting: BTreeMap<Bytes, ServiceQueue>,
     workers: BTreeMap<PeerId, Worker>,
     view: View,
-    /// What the caller must take and send, in order.
+    /// Messages that the owner of the queue must take and send, in order.
     pub(crate) effects: Vec<Effect>,
 }
 
-/// The first word of a request says which workers can do it.
-pub(crate) fn kind_of(body: &[Bytes]) -> Bytes {
+/// Returns the service name of a request, which is its first word.
+pub(crate) fn service_name(body: &[Bytes]) -> Bytes {
     let line = body.first().cloned().unwrap_or_default();
-    let word = line.iter().take(KIND_LIMIT).take_while(|byte| !byte.is_ascii_whitespace());
+    let word =
+        line.iter().take(MAX_SERVICE_NAME_BYTES).take_while(|byte| !byte.is_ascii_whitespace());
     line.slice(..word.count())
 }
 
@@ -184,22 +185,28 @@ impl Queue {
     }
 
     /// Adds a request. A full queue rejects requests of the client with the largest backlog.
-    pub(crate) fn request(&mut self, now: Duration, caller: Caller, body: Vec<Bytes>) -> RequestId {
+    pub(crate) fn request(
+        &mut self,
+        now: Duration,
+        return_address: ReturnAddress,
+        body: Vec<Bytes>,
+    ) -> RequestId {
         self.view.received += 1;
-        let (id, kind) = (self.view.received, kind_of(&body));
-        let bytes = size(&body) + caller.envelope.as_deref().map_or(0, size) + MESSAGE_OVERHEAD;
-        let backlog = self.backlogs.entry(caller.peer).or_default();
+        let (id, service) = (self.view.received, service_name(&body));
+        let bytes =
+            size(&body) + return_address.envelope.as_deref().map_or(0, size) + MESSAGE_OVERHEAD;
+        let backlog = self.backlogs.entry(return_address.peer).or_default();
         backlog.requests.insert(id);
         backlog.bytes += bytes;
         self.bytes += bytes;
-        self.waiting.entry(kind.clone()).or_default().requests.insert((caller.peer, id));
+        self.waiting.entry(service.clone()).or_default().requests.insert((return_address.peer, id));
         let request = Request {
-            caller,
-            kind: kind.clone(),
+            return_address,
+            service: service.clone(),
             body,
             bytes,
             arrived: now,
-            deaths: 0,
+            worker_deaths: 0,
             backups: 0,
             next_backup: now,
         };
@@ -212,119 +219,126 @@ impl Queue {
                 format!("the broker is full (BROKER_MAX_QUEUE_BYTES={limit}); retry later");
             self.finish(newest, Err(reason));
         }
-        self.assign(now, &kind);
+        self.assign(now, &service);
         id
     }
 
-    /// Answers a request with an error instead of adding it.
-    pub(crate) fn reject(&mut self, caller: Caller, reason: String) {
+    /// Replies with an error instead of adding the request.
+    pub(crate) fn reject(&mut self, return_address: ReturnAddress, reason: String) {
         self.view.received += 1;
         self.view.failed += 1;
-        self.effects.push(Effect::Fail(caller, reason));
+        self.effects.push(Effect::Fail(return_address, reason));
     }
 
-    pub(crate) fn join(&mut self, now: Duration, worker: PeerId, kind: Bytes) {
-        self.workers.entry(worker).or_insert(Worker { kind: kind.clone(), ..Worker::default() });
-        self.assign(now, &kind);
+    pub(crate) fn join(&mut self, now: Duration, worker: PeerId, service: Bytes) {
+        self.workers
+            .entry(worker)
+            .or_insert(Worker { service: service.clone(), ..Worker::default() });
+        self.assign(now, &service);
     }
 
-    /// A peer is lost. If it was a worker, others do its requests, and its kind is returned.
+    /// Removes a peer. If it was a worker, requeues its requests and returns its service name.
     pub(crate) fn leave(&mut self, now: Duration, peer: PeerId) -> Option<Bytes> {
-        let Worker { kind, requests, .. } = self.workers.remove(&peer)?;
+        let Worker { service, requests, .. } = self.workers.remove(&peer)?;
         if let Some(&id) = requests.front()
             && let Some(request) = self.requests.get_mut(&id)
         {
-            request.deaths += 1;
-            if request.deaths >= DEATHS_LIMIT {
-                self.finish(id, Err("several workers died of this request".to_owned()));
+            request.worker_deaths += 1;
+            if request.worker_deaths >= MAX_WORKER_DEATHS {
+                self.finish(
+                    id,
+                    Err("several workers died while processing this request".to_owned()),
+                );
             }
         }
         requests.into_iter().for_each(|id| self.requeue(id));
-        self.assign(now, &kind);
-        Some(kind)
+        self.assign(now, &service);
+        Some(service)
     }
 
-    /// A worker has answered its first request. An error says why the answer is unusable.
-    pub(crate) fn answer(
+    /// Handles a worker's reply to its first request. An error explains why the reply is unusable.
+    pub(crate) fn on_reply(
         &mut self,
         now: Duration,
         peer: PeerId,
         id: RequestId,
-        answer: Result<Vec<Bytes>, String>,
+        reply: Result<Vec<Bytes>, String>,
     ) {
         let Some(worker) = self.workers.get_mut(&peer) else { return };
         if worker.requests.front() != Some(&id) {
             return;
         }
         worker.requests.pop_front();
-        (worker.began, worker.is_stalled) = (now, false);
-        if worker.answers.len() == PREFETCH_LIMIT {
-            worker.answers.pop_front();
+        (worker.started, worker.is_stalled) = (now, false);
+        if worker.replies.len() == PREFETCH_LIMIT {
+            worker.replies.pop_front();
         }
-        worker.answers.push_back(now);
-        let kind = worker.kind.clone();
-        self.finish(id, answer);
-        self.assign(now, &kind);
+        worker.replies.push_back(now);
+        let service = worker.service.clone();
+        self.finish(id, reply);
+        self.assign(now, &service);
     }
 
-    /// Answers a request, unless it has an answer.
-    pub(crate) fn finish(&mut self, id: RequestId, answer: Result<Vec<Bytes>, String>) {
-        let Some(Request { caller, kind, bytes, .. }) = self.requests.remove(&id) else { return };
-        if let Some(waiting) = self.waiting.get_mut(&kind) {
-            waiting.requests.remove(&(caller.peer, id));
+    /// Sends the reply to a request, unless it already has one.
+    pub(crate) fn finish(&mut self, id: RequestId, reply: Result<Vec<Bytes>, String>) {
+        let Some(Request { return_address, service, bytes, .. }) = self.requests.remove(&id) else {
+            return;
+        };
+        if let Some(waiting) = self.waiting.get_mut(&service) {
+            waiting.requests.remove(&(return_address.peer, id));
         }
         self.bytes -= bytes;
-        let backlog = self.backlogs.get_mut(&caller.peer).expect("it has this request");
+        let backlog = self.backlogs.get_mut(&return_address.peer).expect("it has this request");
         backlog.requests.remove(&id);
         backlog.bytes -= bytes;
         if backlog.requests.is_empty() {
-            self.backlogs.remove(&caller.peer);
+            self.backlogs.remove(&return_address.peer);
         }
-        self.view.answered += u64::from(answer.is_ok());
-        self.view.failed += u64::from(answer.is_err());
-        self.effects.push(match answer {
-            Ok(frames) => Effect::Answer(caller, frames),
-            Err(reason) => Effect::Fail(caller, reason),
+        self.view.succeeded += u64::from(reply.is_ok());
+        self.view.failed += u64::from(reply.is_err());
+        self.effects.push(match reply {
+            Ok(frames) => Effect::Reply(return_address, frames),
+            Err(reason) => Effect::Fail(return_address, reason),
         });
     }
 
-    /// Answers all requests with an error.
+    /// Fails all pending requests.
     pub(crate) fn fail_all(&mut self, reason: &str) {
         while let Some(&id) = self.requests.keys().next() {
             self.finish(id, Err(reason.to_owned()));
         }
     }
 
-    /// Fails requests that are too old, and detects stalled workers. Called several times a second.
+    /// Fails expired requests, and detects stalled workers. Call it several times per second.
     pub(crate) fn tick(&mut self, now: Duration) {
         let Limits { request_timeout, stall_timeout, .. } = self.limits;
         while let Some((&id, request)) = self.requests.first_key_value()
             && now >= request.arrived + request_timeout
         {
             let reason = format!(
-                "no worker for {:?} has answered within BROKER_REQUEST_TIMEOUT_MS={}; is one \
+                "no worker for {:?} has replied within BROKER_REQUEST_TIMEOUT_MS={}; is one \
                  running?",
-                String::from_utf8_lossy(&request.kind),
+                String::from_utf8_lossy(&request.service),
                 request_timeout.as_millis(),
             );
             self.finish(id, Err(reason));
         }
         self.waiting.retain(|_, waiting| !waiting.requests.is_empty());
-        let (mut prefetched, mut kinds) = (Vec::new(), BTreeSet::new());
+        let (mut prefetched, mut services) = (Vec::new(), BTreeSet::new());
         for worker in self.workers.values_mut() {
-            if !worker.requests.is_empty() && now >= worker.began + stall_timeout {
+            if !worker.requests.is_empty() && now >= worker.started + stall_timeout {
                 if !worker.is_stalled {
                     prefetched.extend(worker.requests.iter().skip(1).copied());
                 }
                 worker.is_stalled = true;
-                kinds.insert(worker.kind.clone());
+                services.insert(worker.service.clone());
             }
         }
         prefetched.into_iter().for_each(|id| self.requeue(id));
-        kinds.iter().for_each(|kind| self.assign(now, kind));
+        services.iter().for_each(|service| self.assign(now, service));
     }
 
-    /// Lets a request wait again, unless it is answered or another worker will get to it.
+    /// Requeues a request, unless it is complete or another worker will process it.
     fn requeue(&mut self, id: RequestId) {
         let Some(request) = self.requests.get(&id) else { return };
         let has_it = |worker: &Worker| match worker.is_stalled {
@@ -332,36 +346,38 @@ impl Queue {
             false => worker.requests.contains(&id),
         };
         if !self.workers.values().any(has_it) {
-            let waiting = self.waiting.entry(request.kind.clone()).or_default();
-            self.view.retried += u64::from(waiting.requests.insert((request.caller.peer, id)));
+            let waiting = self.waiting.entry(request.service.clone()).or_default();
+            self.view.retried +=
+                u64::from(waiting.requests.insert((request.return_address.peer, id)));
         }
     }
 
-    /// Gives requests to the workers with the fewest.
-    fn assign(&mut self, now: Duration, kind: &Bytes) {
+    /// Assigns waiting requests to the least busy workers.
+    fn assign(&mut self, now: Duration, service: &Bytes) {
         loop {
-            let workers = self.workers.iter().filter(|(_, it)| it.kind == kind && it.has_room(now));
+            let workers =
+                self.workers.iter().filter(|(_, it)| it.service == service && it.has_room(now));
             let least_busy = workers.min_by_key(|(_, worker)| worker.requests.len());
             let Some((&peer, worker)) = least_busy else { return };
             let is_idle = worker.requests.is_empty();
-            let id = match self.waiting.get_mut(kind).and_then(Waiting::pop) {
-                None if is_idle => self.start_backup(now, kind),
+            let id = match self.waiting.get_mut(service).and_then(ServiceQueue::pop) {
+                None if is_idle => self.start_backup(now, service),
                 id => id,
             };
             let Some(id) = id else { return };
             let worker = self.workers.get_mut(&peer).expect("it was just found");
             if is_idle {
-                worker.began = now;
+                worker.started = now;
             }
             worker.requests.push_back(id);
             self.effects.push(Effect::Assign(peer, id, self.requests[&id].body.clone()));
         }
     }
 
-    /// Returns a request that a stalled worker is doing, for an idle one. A long job looks like a
-    /// stall, so backups use only idle workers, and the time between two of them doubles.
-    fn start_backup(&mut self, now: Duration, kind: &Bytes) -> Option<RequestId> {
-        let stalled = self.workers.values().filter(|it| it.is_stalled && it.kind == kind);
+    /// Returns a stalled worker's request for a backup execution. A long job looks like a stall, so
+    /// backups use only idle workers, and the interval between them doubles.
+    fn start_backup(&mut self, now: Duration, service: &Bytes) -> Option<RequestId> {
+        let stalled = self.workers.values().filter(|it| it.is_stalled && it.service == service);
         let is_due = |id: &RequestId| self.requests.get(id).is_some_and(|it| it.next_backup <= now);
         let id = stalled.filter_map(|it| it.requests.front().copied()).filter(is_due).min()?;
         let request = self.requests.get_mut(&id)?;
@@ -378,24 +394,24 @@ impl Queue {
         })
     }
 
-    /// Whether a request has no answer yet.
-    pub(crate) fn is_open(&self, id: RequestId) -> bool {
+    /// Whether a request has no reply yet.
+    pub(crate) fn is_pending(&self, id: RequestId) -> bool {
         self.requests.contains_key(&id)
     }
 
-    /// Whether a worker of this kind is connected.
-    pub(crate) fn has_worker(&self, kind: &[u8]) -> bool {
-        self.workers.values().any(|worker| worker.kind == kind)
+    /// Whether a worker of this service is connected.
+    pub(crate) fn has_worker(&self, service: &[u8]) -> bool {
+        self.workers.values().any(|worker| worker.service == service)
     }
 
-    /// Whether a worker of this kind is connected and makes progress.
-    pub(crate) fn is_served(&self, kind: &[u8]) -> bool {
-        self.workers.values().any(|worker| worker.kind == kind && !worker.is_stalled)
+    /// Whether a worker of this service is connected and makes progress.
+    pub(crate) fn is_served(&self, service: &[u8]) -> bool {
+        self.workers.values().any(|worker| worker.service == service && !worker.is_stalled)
     }
 
-    /// The requests of this kind that have no answer.
-    pub(crate) fn open(&self, kind: &[u8]) -> impl Iterator<Item = (RequestId, &[Bytes])> {
-        let requests = self.requests.iter().filter(move |(_, request)| request.kind == kind);
+    /// Returns the pending requests of this service.
+    pub(crate) fn pending(&self, service: &[u8]) -> impl Iterator<Item = (RequestId, &[Bytes])> {
+        let requests = self.requests.iter().filter(move |(_, request)| request.service == service);
         requests.map(|(&id, request)| (id, &request.body[..]))
     }
 
@@ -404,7 +420,7 @@ impl Queue {
         view.waiting = self.waiting.values().map(|waiting| waiting.requests.len()).sum();
         view.assigned = self.requests.len() - view.waiting;
         for worker in self.workers.values() {
-            *view.workers.entry(String::from_utf8_lossy(&worker.kind).into()).or_default() += 1;
+            *view.workers.entry(String::from_utf8_lossy(&worker.service).into()).or_default() += 1;
             view.stalled_workers += usize::from(worker.is_stalled);
         }
         view
@@ -419,8 +435,8 @@ mod tests {
     const LIMITS: Limits = Limits::SIMULATED;
     const STALL: Duration = LIMITS.stall_timeout;
 
-    fn client(peer: PeerId) -> Caller {
-        Caller { peer, envelope: Some(vec![Bytes::new()]) }
+    fn client(peer: PeerId) -> ReturnAddress {
+        ReturnAddress { peer, envelope: Some(vec![Bytes::new()]) }
     }
 
     fn frames(text: &'static str) -> Vec<Bytes> {
@@ -438,39 +454,40 @@ mod tests {
     fn assigned(queue: &mut Queue) -> Vec<(PeerId, RequestId)> {
         let assignments = queue.effects.drain(..).filter_map(|effect| match effect {
             Effect::Assign(worker, id, _) => Some((worker, id)),
-            Effect::Answer(..) | Effect::Fail(..) => None,
+            Effect::Reply(..) | Effect::Fail(..) => None,
         });
         assignments.collect()
     }
 
     #[test]
-    fn requests_go_to_the_least_busy_worker_of_their_kind() {
+    fn requests_go_to_the_least_busy_worker_of_their_service() {
         let mut queue = Queue::new(LIMITS);
         queue.request(START, client(9), frames("gcd 1 2"));
-        for (worker, kind) in [(1, "isprime"), (2, "gcd"), (3, "isprime")] {
-            queue.join(START, worker, kind.into());
+        for (worker, service) in [(1, "isprime"), (2, "gcd"), (3, "isprime")] {
+            queue.join(START, worker, service.into());
         }
         for _ in 0..2 {
             queue.request(START, client(9), frames("isprime 7"));
         }
         assert_eq!(assigned(&mut queue), [(2, 1), (1, 2), (3, 3)]);
-        // Neither a stranger nor a worker with another request can answer.
+        // Only the first reply of the assigned worker counts.
         for (worker, text) in [(8, "no"), (3, "no"), (1, "7 is prime"), (1, "twice")] {
-            queue.answer(START, worker, 2, Ok(frames(text)));
+            queue.on_reply(START, worker, 2, Ok(frames(text)));
         }
-        assert_eq!(queue.effects, [Effect::Answer(client(9), frames("7 is prime"))]);
+        assert_eq!(queue.effects, [Effect::Reply(client(9), frames("7 is prime"))]);
     }
 
     #[test]
-    fn requests_of_a_dead_worker_are_done_by_others() {
+    fn requests_of_a_dead_worker_are_retried_on_others() {
         let mut queue = with_workers(1);
-        queue.request(START, client(9), frames("gcd deadly"));
+        queue.request(START, client(9), frames("gcd poison"));
         queue.request(START, client(9), frames("gcd 4 6"));
         for worker in 2..5 {
             queue.leave(START, worker - 1);
             queue.join(START, worker, "gcd".into());
         }
-        let error = Effect::Fail(client(9), "several workers died of this request".into());
+        let error =
+            Effect::Fail(client(9), "several workers died while processing this request".into());
         assert!(queue.effects.contains(&error), "{queue:?}");
         assert_eq!(assigned(&mut queue), [(1, 1), (2, 1), (3, 1), (4, 2)]);
         let View { waiting, assigned, failed, retried, .. } = queue.view();
@@ -478,24 +495,24 @@ mod tests {
     }
 
     #[test]
-    fn idle_worker_answers_all_requests_of_a_stalled_one_once() {
+    fn idle_worker_completes_all_requests_of_a_stalled_one_once() {
         let mut queue = with_workers(1);
         for _ in 0..3 {
             queue.request(START, client(9), frames("gcd 4 6"));
         }
-        assert_eq!(assigned(&mut queue), [(1, 1)], "a new worker gets nothing in advance");
-        queue.answer(START, 1, 1, Ok(frames("2")));
+        assert_eq!(assigned(&mut queue), [(1, 1)], "a new worker prefetches nothing");
+        queue.on_reply(START, 1, 1, Ok(frames("2")));
         assert_eq!(assigned(&mut queue), [(1, 2), (1, 3)], "a fast one does");
         queue.join(START, 2, "gcd".into());
         queue.tick(STALL - Duration::from_millis(1));
         assert_eq!(queue.effects, []);
         queue.tick(STALL);
         assert_eq!(assigned(&mut queue), [(2, 3)]);
-        queue.answer(STALL, 2, 3, Ok(frames("2")));
+        queue.on_reply(STALL, 2, 3, Ok(frames("2")));
         assert_eq!(assigned(&mut queue), [(2, 2)]);
-        queue.answer(STALL, 2, 2, Ok(frames("2")));
-        queue.answer(STALL, 1, 2, Ok(frames("late")));
-        assert_eq!(queue.effects, [Effect::Answer(client(9), frames("2"))]);
+        queue.on_reply(STALL, 2, 2, Ok(frames("2")));
+        queue.on_reply(STALL, 1, 2, Ok(frames("late")));
+        assert_eq!(queue.effects, [Effect::Reply(client(9), frames("2"))]);
     }
 
     #[test]
@@ -513,7 +530,7 @@ mod tests {
         queue.tick(LIMITS.request_timeout - Duration::from_millis(1));
         assert_eq!(queue.effects, []);
         queue.tick(LIMITS.request_timeout);
-        assert!(queue.waiting.is_empty(), "clients can invent any number of kinds");
+        assert!(queue.waiting.is_empty(), "clients can invent any number of service names");
         queue.join(LIMITS.request_timeout, 1, "gcd".into());
         let [Effect::Fail(_, reason)] = &queue.effects[..] else { panic!("{queue:?}") };
         assert!(reason.contains("BROKER_REQUEST_TIMEOUT_MS=30000"), "{reason}");
@@ -528,9 +545,11 @@ mod tests {
         assert!(!queue.has_room_for(8) && queue.has_room_for(9));
         queue.effects.clear();
         let id = queue.request(START, client(9), frames("gcd 4 6"));
-        let [Effect::Fail(caller, reason)] = &queue.effects[..] else { panic!("{queue:?}") };
-        assert!(caller.peer == 8 && reason.contains("BROKER_MAX_QUEUE_BYTES"), "{reason}");
-        queue.answer(START, 1, 1, Ok(frames("2")));
+        let [Effect::Fail(return_address, reason)] = &queue.effects[..] else {
+            panic!("{queue:?}")
+        };
+        assert!(return_address.peer == 8 && reason.contains("BROKER_MAX_QUEUE_BYTES"), "{reason}");
+        queue.on_reply(START, 1, 1, Ok(frames("2")));
         assert_eq!(assigned(&mut queue)[0], (1, id));
     }
 }

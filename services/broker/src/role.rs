@@ -11,34 +11,36 @@ use tokio::task::JoinSet;
 use crate::queue::Limits;
 use crate::router::Port;
 use crate::server::Broker;
-use crate::worker::{self, Server, Skill, Worker};
+use crate::worker::{self, Endpoint, Handler, Worker};
 use crate::zmtp::MESSAGE_LIMIT;
 
 chassis::settings! {
     /// The settings of the broker.
     struct Settings from "BROKER_" {
-        /// Clients of the original lab send lines to this port.
+        /// Legacy clients send requests to this port.
         client_inputs: u16 = "5555",
-        /// All clients of the lab receive all answers from this port.
+        /// All legacy clients receive all replies from this port.
         client_outputs: u16 = "5556",
-        /// Workers of the lab receive lines from this port.
+        /// Legacy workers receive requests from this port.
         worker_inputs: u16 = "5557",
-        /// Workers of the lab publish answers to this port.
+        /// Legacy workers publish replies to this port.
         worker_outputs: u16 = "5558",
-        /// Clients that want their own answers, and workers that can be replaced, use this port.
+        /// The port for reliable request-reply: each client gets its own replies, and the requests
+        /// of a failed worker are retried.
         service_port: u16 = "5559",
         /// The port for health, metrics and observers.
         side_port: u16 = "50133",
         /// The address or name of this machine that all ports belong to.
         host: String = "127.0.0.1",
-        /// Its name in the console.
+        /// The name of this node in the console.
         id: String = "broker",
-        /// The most bytes of a request or a reply; a frame counts as at least 32.
+        /// The maximum size of a request or a reply; a frame counts as at least 32 bytes.
         max_message_bytes: usize = "16777216",
-        /// The most bytes of all unanswered requests, and of the unread messages of one peer. When
-        /// unset, 128 MiB or eight of the longest messages, whichever is more.
+        /// The high-water mark in bytes, for all pending requests and for the unread messages of
+        /// one peer. When unset, 128 MiB or eight times the maximum message size, whichever is
+        /// more.
         max_queue_bytes: Option<usize> = "",
-        /// A request without an answer fails after this time, in milliseconds.
+        /// A request without a reply fails after this time, in milliseconds.
         request_timeout_ms: u32 = "30000",
         /// When a worker spends this long on one request, idle workers get its requests too, in
         /// milliseconds. Set it above your longest job, so that no job runs twice without need.
@@ -51,14 +53,14 @@ chassis::settings! {
     struct WorkerSettings from "BROKER_" {
         /// The service port of the broker, as `host:port` or a port of this machine.
         address: String = "127.0.0.1:5559",
-        /// Makes it a worker of the lab: this is the server's `worker_outputs`, and BROKER_ADDRESS
-        /// is its `worker_inputs`.
+        /// The `worker_outputs` of a server. If set, the worker uses the compat sockets, and
+        /// BROKER_ADDRESS is the server's `worker_inputs`.
         outputs_address: Option<String> = "",
         /// The port for health, metrics and observers; 50134 or 50135 when unset.
         side_port: Option<u16> = "",
         /// The address or name of this machine that the side port belongs to.
         host: String = "127.0.0.1",
-        /// Its name in the console; `prime` or `gcd` when unset.
+        /// The name of this node in the console; `prime` or `gcd` when unset.
         id: Option<String> = "",
     }
 }
@@ -90,7 +92,7 @@ pub static BROKER: Role = Role {
 /// The worker for `isprime N`.
 pub static PRIME: Role = worker(
     "broker-prime",
-    "A worker of the broker: tells which numbers are prime.",
+    "A worker of the broker: tests numbers for primality.",
     |environment| worker_address(environment, 50134),
     |chassis| Box::pin(work(chassis, "prime", &worker::IS_PRIME)),
 );
@@ -161,7 +163,7 @@ impl Settings {
 }
 
 impl WorkerSettings {
-    fn server(&self) -> anyhow::Result<Server> {
+    fn endpoint(&self) -> anyhow::Result<Endpoint> {
         let complete = |name: &str, given: &str| {
             let is_port = given.parse::<u16>().is_ok();
             let address = if is_port { format!("127.0.0.1:{given}") } else { given.to_owned() };
@@ -171,9 +173,9 @@ impl WorkerSettings {
         let inputs = complete("BROKER_ADDRESS", &self.address)?;
         Ok(match &self.outputs_address {
             Some(given) => {
-                Server::Lab { inputs, outputs: complete("BROKER_OUTPUTS_ADDRESS", given)? }
+                Endpoint::Compat { inputs, outputs: complete("BROKER_OUTPUTS_ADDRESS", given)? }
             }
-            None => Server::Service(inputs),
+            None => Endpoint::Service(inputs),
         })
     }
 }
@@ -184,7 +186,7 @@ fn resolve(host: &str, port: u16) -> anyhow::Result<SocketAddr> {
 
 fn worker_address(environment: &Environment, side_port: u16) -> anyhow::Result<SocketAddr> {
     let settings: WorkerSettings = environment.read()?;
-    settings.server()?;
+    settings.endpoint()?;
     resolve(&settings.host, settings.side_port.unwrap_or(side_port))
 }
 
@@ -210,12 +212,12 @@ async fn broker(chassis: Chassis) -> anyhow::Result<()> {
     chassis.serve_view_beside(&settings.id, Services::default(), view, work).await
 }
 
-async fn work(chassis: Chassis, name: &str, skill: &'static Skill) -> anyhow::Result<()> {
+async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow::Result<()> {
     let settings: WorkerSettings = chassis.environment.read()?;
-    let (worker, shutdown) = (Worker::new(skill), chassis.shutdown.clone());
+    let (worker, shutdown) = (Worker::new(handler), chassis.shutdown.clone());
     let observed = worker.clone();
     let work = async {
-        worker.run(&settings.server()?, shutdown).await;
+        worker.run(&settings.endpoint()?, shutdown).await;
         Ok(())
     };
     let id = settings.id.as_deref().unwrap_or(name);

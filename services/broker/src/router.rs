@@ -1,8 +1,8 @@
-//! Where each message goes: between the five sockets, the queue and the outboxes of the peers.
+//! Routes messages between the five sockets, the queue and the outboxes of the peers.
 //!
-//! Every frame is forwarded. A client of the service port gets one answer for each request, which
-//! is an error if a limit is exceeded. Only published messages are ever dropped, for a subscriber
-//! with a full outbox, and they are counted.
+//! Every frame is forwarded. A client of the service port gets one reply for each request, which is
+//! an error if a limit is exceeded. Only published messages are ever dropped, for a subscriber at
+//! its high-water mark, and they are counted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,36 +13,37 @@ use chassis::Events;
 use serde::Serialize;
 use tokio::sync::watch;
 
-use crate::lab::{Lab, Match, Question};
+use crate::compat::{CompatRequest, Correlator, Route};
 use crate::outbox::Outbox;
-use crate::queue::{self, Caller, Effect, Limits, PeerId, Queue, RequestId, kind_of};
+use crate::queue::{self, Effect, Limits, PeerId, Queue, RequestId, ReturnAddress, service_name};
 use crate::topics::Topics;
 use crate::worker::{GCD, IS_PRIME};
 use crate::zmtp::{self, error_of, split_envelope};
 
-/// Asks a worker for the word that its requests begin with.
-const FIRST_REQUEST: RequestId = 0;
-/// A worker of the lab has connected both its sockets this long after the first.
+/// The id of the empty request to which a new worker replies with its service name. That reply does
+/// the job of READY in the Majordomo protocol.
+const READY_REQUEST: RequestId = 0;
+/// The time for a legacy worker to connect its second socket (ZeroMQ's "slow joiner" problem).
 const JOIN_DELAY: Duration = Duration::from_millis(300);
 
-/// A socket of the broker. The first four are those of the original lab.
+/// A socket of the broker. The first four are the compat sockets (`docs/origin.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Port {
-    /// Clients send lines (REQ), and each is confirmed.
+    /// Clients send lines (REQ), and each is acknowledged.
     ClientInputs,
-    /// All clients receive every answer, and the lines that no worker receives (SUB).
+    /// All clients receive every reply, and the lines that no worker receives (SUB).
     ClientOutputs,
-    /// Workers receive the lines that begin with their word (SUB).
+    /// Workers receive the lines that begin with their service name (SUB).
     WorkerInputs,
-    /// Workers publish answers (PUB).
+    /// Workers publish replies (PUB).
     WorkerOutputs,
-    /// Clients send requests (REQ, DEALER) and receive their own answers. Workers (REP) receive
-    /// requests. The first one is empty, and the answer is the word that the others begin with.
+    /// Clients send requests (REQ, DEALER) and receive their own replies. Workers (REP) receive
+    /// requests. The first one is empty, and its reply is the worker's service name.
     Service,
 }
 
 impl Port {
-    /// The type of our socket for that of a peer.
+    /// Returns our socket type for that of a peer, or `None` if this port rejects it.
     pub(crate) fn socket(self, peer: &[u8]) -> Option<&'static str> {
         match (self, peer) {
             (Self::ClientInputs, b"REQ" | b"DEALER") => Some("REP"),
@@ -55,7 +56,7 @@ impl Port {
     }
 }
 
-/// What observers see.
+/// The state that the broker reports to the console, the metrics and the checks.
 #[derive(Debug, Serialize)]
 pub(crate) struct View {
     #[serde(flatten)]
@@ -75,13 +76,13 @@ pub(crate) struct Message {
     pub(crate) is_truncated: bool,
 }
 
-/// The reply to a line on `client_inputs`.
+/// The acknowledgement of a line on `client_inputs`.
 #[derive(Debug)]
-pub(crate) struct Confirmation {
+pub(crate) struct Ack {
     pub(crate) envelope: Vec<Bytes>,
     pub(crate) text: String,
-    /// A worker has the line, and will publish an answer.
-    pub(crate) awaits_answer: bool,
+    /// A worker has the line, and will publish a reply.
+    pub(crate) awaits_reply: bool,
 }
 
 #[derive(Debug)]
@@ -99,8 +100,8 @@ pub(crate) struct Router {
     limits: Limits,
     events: Events,
     queue: Queue,
-    lab: Lab,
-    /// When unanswered requests go to the lab's workers again, because one has joined.
+    correlator: Correlator,
+    /// When pending requests are resent to the legacy workers, because one has joined.
     resend_at: Option<Duration>,
     connections: BTreeMap<(Port, PeerId), Connection>,
     last_peer: PeerId,
@@ -116,7 +117,7 @@ impl Router {
             limits,
             events,
             queue: Queue::new(limits),
-            lab: Lab::default(),
+            correlator: Correlator::default(),
             resend_at: None,
             connections: BTreeMap::new(),
             last_peer: 0,
@@ -147,7 +148,7 @@ impl Router {
             self.resend_at = Some(now + JOIN_DELAY);
         }
         if is_worker {
-            outbox.push(assignment(FIRST_REQUEST, &[Bytes::new()]));
+            outbox.push(assignment(READY_REQUEST, &[Bytes::new()]));
         }
         self.last_peer += 1;
         let connection = Connection { outbox, is_worker, topics: Topics::default(), dropped: 0 };
@@ -155,36 +156,37 @@ impl Router {
         self.last_peer
     }
 
-    /// Removes a peer that is lost.
+    /// Removes a disconnected peer.
     pub(crate) fn leave(&mut self, now: Duration, port: Port, peer: PeerId) {
         self.connections.remove(&(port, peer));
-        if let Some(kind) = self.queue.leave(now, peer) {
-            let kind = String::from_utf8_lossy(&kind);
-            self.events.tell(&format!("worker {peer} for {kind} has left"));
+        if let Some(service) = self.queue.leave(now, peer) {
+            let service = String::from_utf8_lossy(&service);
+            self.events.tell(&format!("worker {peer} for {service} has left"));
         }
         self.send_effects();
     }
 
-    /// Answers all requests with an error, because a REQ socket would wait for ever.
+    /// Fails all pending requests, because a REQ socket would wait forever.
     pub(crate) fn stop(&mut self) {
         self.queue.fail_all("the broker is shutting down; retry later");
         self.send_effects();
     }
 
-    /// Applies the timeouts, and gives requests without a working worker to those of the lab.
+    /// Applies the timeouts, and sends requests without a healthy worker to the legacy workers.
     pub(crate) fn tick(&mut self, now: Duration) {
         self.queue.tick(now);
         self.send_effects();
-        self.lab.expire(now);
+        self.correlator.expire(now);
         let resend = self.resend_at.take_if(|time| *time <= now).is_some();
-        for kind in [IS_PRIME.kind, GCD.kind].map(str::as_bytes) {
-            if self.queue.is_served(kind) || self.lab_workers().next().is_none() {
+        for service in [IS_PRIME.service, GCD.service].map(str::as_bytes) {
+            if self.queue.is_served(service) || self.legacy_workers().next().is_none() {
                 continue;
             }
-            let open = self.queue.open(kind);
-            let open = open.filter_map(|(id, body)| Some((id, Question::of_request(body)?)));
-            for (id, question) in open.collect::<Vec<_>>() {
-                self.ask_lab(now, question, id, resend);
+            let pending = self.queue.pending(service);
+            let pending =
+                pending.filter_map(|(id, body)| Some((id, CompatRequest::from_request(body)?)));
+            for (id, request) in pending.collect::<Vec<_>>() {
+                self.send_to_legacy_workers(now, request, id, resend);
             }
         }
     }
@@ -197,7 +199,7 @@ impl Router {
         !is_client || (self.queue.has_room_for(peer) && reads())
     }
 
-    /// Forwards a message. Returns the confirmation that a client of the lab expects.
+    /// Forwards a message. Returns the acknowledgement that a legacy client expects.
     ///
     /// # Errors
     ///
@@ -208,7 +210,7 @@ impl Router {
         port: Port,
         peer: PeerId,
         Message { frames, is_truncated }: Message,
-    ) -> io::Result<Option<Confirmation>> {
+    ) -> io::Result<Option<Ack>> {
         let (envelope, body) = match port {
             Port::Service | Port::ClientInputs => split_envelope(frames, is_truncated),
             Port::ClientOutputs | Port::WorkerInputs | Port::WorkerOutputs => (Vec::new(), frames),
@@ -222,40 +224,46 @@ impl Router {
                  that setting of the broker"
             )),
         };
-        let mut confirmation = None;
+        let mut ack = None;
         match port {
             Port::ClientInputs => {
-                confirmation = Some(self.on_line(now, peer, envelope, body("request")));
+                ack = Some(self.on_line(now, peer, envelope, body("request")));
             }
             Port::ClientOutputs | Port::WorkerInputs => {
                 self.on_subscription(now, port, peer, body("topic")).map_err(zmtp::violation)?;
             }
-            Port::WorkerOutputs => self.on_lab_answer(body("message of a worker")),
+            Port::WorkerOutputs => self.on_legacy_reply(body("message of a worker")),
             Port::Service if self.connections[&(port, peer)].is_worker => {
-                self.on_answer(now, peer, &envelope, body("reply"));
+                self.on_reply(now, peer, &envelope, body("reply"));
             }
             Port::Service => {
-                self.on_request(now, Caller { peer, envelope: Some(envelope) }, body("request"));
+                let return_address = ReturnAddress { peer, envelope: Some(envelope) };
+                self.on_request(now, return_address, body("request"));
             }
         }
         self.send_effects();
-        Ok(confirmation)
+        Ok(ack)
     }
 
-    fn on_request(&mut self, now: Duration, caller: Caller, body: Result<Vec<Bytes>, String>) {
+    fn on_request(
+        &mut self,
+        now: Duration,
+        return_address: ReturnAddress,
+        body: Result<Vec<Bytes>, String>,
+    ) {
         let body = match body {
             Ok(body) => body,
-            Err(reason) => return self.queue.reject(caller, reason),
+            Err(reason) => return self.queue.reject(return_address, reason),
         };
-        let is_served = self.queue.is_served(&kind_of(&body));
-        let question = if is_served { None } else { Question::of_request(&body) };
-        let id = self.queue.request(now, caller, body);
-        if let Some(question) = question {
-            self.ask_lab(now, question, id, false);
+        let is_served = self.queue.is_served(&service_name(&body));
+        let request = if is_served { None } else { CompatRequest::from_request(&body) };
+        let id = self.queue.request(now, return_address, body);
+        if let Some(request) = request {
+            self.send_to_legacy_workers(now, request, id, false);
         }
     }
 
-    fn on_answer(
+    fn on_reply(
         &mut self,
         now: Duration,
         worker: PeerId,
@@ -264,19 +272,19 @@ impl Router {
     ) {
         let id = envelope.first().and_then(|id| id.as_ref().try_into().ok());
         match (id.map(RequestId::from_be_bytes), body) {
-            (Some(FIRST_REQUEST), Ok(body)) => {
-                let kind = kind_of(&body);
-                let name = String::from_utf8_lossy(&kind);
+            (Some(READY_REQUEST), Ok(body)) => {
+                let service = service_name(&body);
+                let name = String::from_utf8_lossy(&service);
                 self.events.tell(&format!("worker {worker} for {name} has joined"));
-                self.queue.join(now, worker, kind);
+                self.queue.join(now, worker, service);
             }
-            (Some(FIRST_REQUEST), Err(reason)) => tracing::warn!(worker, reason, "cannot join"),
-            (Some(id), body) => self.queue.answer(now, worker, id, body),
+            (Some(READY_REQUEST), Err(reason)) => tracing::warn!(worker, reason, "cannot join"),
+            (Some(id), body) => self.queue.on_reply(now, worker, id, body),
             (None, _) => tracing::warn!(worker, "dropped a reply without a request id"),
         }
     }
 
-    /// Forwards a line of a lab client, which reads one message for it: the answer, an error, or
+    /// Forwards a line of a legacy client, which reads one message for it: the reply, an error, or
     /// the line itself if no worker receives it.
     fn on_line(
         &mut self,
@@ -284,45 +292,48 @@ impl Router {
         peer: PeerId,
         envelope: Vec<Bytes>,
         body: Result<Vec<Bytes>, String>,
-    ) -> Confirmation {
-        let caller = Caller { peer, envelope: None };
+    ) -> Ack {
+        let return_address = ReturnAddress { peer, envelope: None };
         let forwarded = body.and_then(|body| {
-            let (question, kind) = (Question::of_request(&body), kind_of(&body));
-            let body = question.as_ref().map_or(body, Question::frames);
-            let has_lab_worker = self.publish(Port::WorkerInputs, &body);
-            let has_worker = self.queue.has_worker(&kind);
-            let id = has_worker.then(|| self.queue.request(now, caller.clone(), body.clone()));
-            match &question {
-                Some(question) if has_lab_worker => _ = self.lab.ask(now, question.clone(), id),
-                _ if has_lab_worker || has_worker => (),
+            let (request, service) = (CompatRequest::from_request(&body), service_name(&body));
+            let body = request.as_ref().map_or(body, CompatRequest::frames);
+            let has_legacy_worker = self.publish(Port::WorkerInputs, &body);
+            let has_worker = self.queue.has_worker(&service);
+            let id =
+                has_worker.then(|| self.queue.request(now, return_address.clone(), body.clone()));
+            match &request {
+                Some(request) if has_legacy_worker => {
+                    _ = self.correlator.record(now, request.clone(), id);
+                }
+                _ if has_legacy_worker || has_worker => (),
                 Some(_) => {
-                    let kind = String::from_utf8_lossy(&kind);
-                    return Err(format!("no worker for {kind} is connected; start one"));
+                    let service = String::from_utf8_lossy(&service);
+                    return Err(format!("no worker for {service} is connected; start one"));
                 }
                 None => _ = self.publish(Port::ClientOutputs, &body),
             }
-            Ok(question.is_some())
+            Ok(request.is_some())
         });
         match forwarded {
-            Ok(awaits_answer) => Confirmation { envelope, text: "ok".to_owned(), awaits_answer },
+            Ok(awaits_reply) => Ack { envelope, text: "ok".to_owned(), awaits_reply },
             Err(reason) => {
                 let text = format!("error: {reason}");
-                self.queue.reject(caller, reason);
-                Confirmation { envelope, text, awaits_answer: false }
+                self.queue.reject(return_address, reason);
+                Ack { envelope, text, awaits_reply: false }
             }
         }
     }
 
-    fn on_lab_answer(&mut self, body: Result<Vec<Bytes>, String>) {
+    fn on_legacy_reply(&mut self, body: Result<Vec<Bytes>, String>) {
         let body = body.unwrap_or_else(|reason| {
             self.dropped += 1;
             self.events.tell(&reason);
             error(&reason)
         });
-        match self.lab.answer(&body, |id| self.queue.is_open(id)) {
-            Match::Request(id) => self.queue.finish(id, Ok(body)),
-            Match::Publish => _ = self.publish(Port::ClientOutputs, &body),
-            Match::Duplicate => (),
+        match self.correlator.route(&body, |id| self.queue.is_pending(id)) {
+            Route::Request(id) => self.queue.finish(id, Ok(body)),
+            Route::Publish => _ = self.publish(Port::ClientOutputs, &body),
+            Route::Duplicate => (),
         }
     }
 
@@ -344,16 +355,22 @@ impl Router {
         }
     }
 
-    fn lab_workers(&self) -> impl Iterator<Item = &Connection> {
+    fn legacy_workers(&self) -> impl Iterator<Item = &Connection> {
         let all = (Port::WorkerInputs, 0)..=(Port::WorkerInputs, PeerId::MAX);
         self.connections.range(all).map(|(_, connection)| connection)
     }
 
-    /// Sends a request of the queue to the lab's workers: once, unless `resend` is set.
-    fn ask_lab(&mut self, now: Duration, question: Question, id: RequestId, resend: bool) {
-        let frames = question.frames();
-        let has_worker = self.lab_workers().any(|worker| worker.topics.matches(&frames[0]));
-        if has_worker && (self.lab.ask(now, question, Some(id)) || resend) {
+    /// Sends a request of the queue to the legacy workers: once, unless `resend` is set.
+    fn send_to_legacy_workers(
+        &mut self,
+        now: Duration,
+        request: CompatRequest,
+        id: RequestId,
+        resend: bool,
+    ) {
+        let frames = request.frames();
+        let has_worker = self.legacy_workers().any(|worker| worker.topics.matches(&frames[0]));
+        if has_worker && (self.correlator.record(now, request, Some(id)) || resend) {
             self.publish(Port::WorkerInputs, &frames);
         }
     }
@@ -366,21 +383,23 @@ impl Router {
                         connection.outbox.push(assignment(id, &body));
                     }
                 }
-                // The workers of the lab ignore malformed lines.
-                Effect::Answer(Caller { envelope: None, .. }, body)
+                // Legacy workers ignore malformed lines, so their clients expect no error.
+                Effect::Reply(ReturnAddress { envelope: None, .. }, body)
                     if error_of(&body).is_some() => {}
-                Effect::Answer(caller, body) => self.reply(caller, &body),
-                Effect::Fail(caller, reason) => self.reply(caller, &error(&reason)),
+                Effect::Reply(return_address, body) => self.reply(return_address, &body),
+                Effect::Fail(return_address, reason) => self.reply(return_address, &error(&reason)),
             }
         }
     }
 
-    fn reply(&mut self, caller: Caller, body: &[Bytes]) {
-        let Some(envelope) = caller.envelope else {
+    fn reply(&mut self, return_address: ReturnAddress, body: &[Bytes]) {
+        let Some(envelope) = return_address.envelope else {
             self.publish(Port::ClientOutputs, body);
             return;
         };
-        let Some(client) = self.connections.get(&(Port::Service, caller.peer)) else { return };
+        let Some(client) = self.connections.get(&(Port::Service, return_address.peer)) else {
+            return;
+        };
         let limit = self.limits.max_queue_bytes;
         if client.outbox.bytes() < limit {
             return client.outbox.push(zmtp::encode(&envelope, body));

@@ -16,12 +16,12 @@ use crate::router::{Message, Port, Router, View};
 use crate::zmtp::{self, Input, Received};
 
 const TICK: Duration = Duration::from_millis(100);
-/// The lab's client waits only 100 ms for an answer after its line is confirmed, and prints a later
-/// one after its next line. So the confirmation waits for the answer, at most this long.
-const CONFIRMATION_DELAY: Duration = Duration::from_millis(1800);
+/// A legacy client waits only 100 ms for a reply after its line is acknowledged, and prints a later
+/// one after its next line. So the acknowledgement waits for the reply, at most this long.
+const MAX_ACK_DELAY: Duration = Duration::from_millis(1800);
 /// The time for a peer to receive its last messages at shutdown.
 const LINGER: Duration = Duration::from_millis(500);
-/// A connection lets the others run after so many messages.
+/// A connection yields to the others after this many messages.
 const MESSAGES_PER_TURN: u32 = 256;
 
 /// The broker. Clones share everything.
@@ -56,9 +56,9 @@ impl Broker {
         Ok(())
     }
 
-    /// Serves a peer until it disconnects or breaks a rule.
+    /// Serves a peer until it disconnects or violates the protocol.
     pub(crate) async fn serve(self, port: Port, stream: TcpStream) {
-        match self.simulate_service(port, stream).await {
+        match self.serve_connection(port, stream).await {
             Err(reason) if reason.kind() == io::ErrorKind::InvalidData => {
                 tracing::warn!(?port, %reason, "connection closed");
             }
@@ -67,7 +67,7 @@ impl Broker {
         }
     }
 
-    async fn simulate_service(&self, port: Port, stream: TcpStream) -> io::Result<()> {
+    async fn serve_connection(&self, port: Port, stream: TcpStream) -> io::Result<()> {
         let mut shutdown = self.shutdown.clone();
         let limit = self.limits.max_message_bytes;
         let (peer, input, output) = tokio::select! {
@@ -98,7 +98,7 @@ impl Broker {
         outbox: &Outbox,
     ) -> io::Result<()> {
         let mut published = self.router().watch_published();
-        let (mut count, mut workers_answer) = (0_u32, true);
+        let (mut count, mut workers_reply) = (0_u32, true);
         loop {
             // Backpressure: TCP slows down a client that sends too much or reads too little.
             while !self.router().has_room_for(port, id) {
@@ -117,15 +117,15 @@ impl Broker {
                 }
                 Received::Ping(_) | Received::Ready(_) | Received::Other => continue,
             };
-            workers_answer |= published.has_changed().unwrap_or_default();
+            workers_reply |= published.has_changed().unwrap_or_default();
             published.mark_unchanged();
-            let confirmation = self.router().receive(self.started.elapsed(), port, id, message)?;
-            let Some(confirmation) = confirmation else { continue };
-            // After one timeout no line waits until a worker answers again.
-            if confirmation.awaits_answer && workers_answer {
-                workers_answer = timeout(CONFIRMATION_DELAY, published.changed()).await.is_ok();
+            let ack = self.router().receive(self.started.elapsed(), port, id, message)?;
+            let Some(ack) = ack else { continue };
+            // After one timeout, no line waits until a worker replies again.
+            if ack.awaits_reply && workers_reply {
+                workers_reply = timeout(MAX_ACK_DELAY, published.changed()).await.is_ok();
             }
-            outbox.push(zmtp::encode(&confirmation.envelope, &[Bytes::from(confirmation.text)]));
+            outbox.push(zmtp::encode(&ack.envelope, &[Bytes::from(ack.text)]));
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// The memory that a topic needs beside its bytes.
+/// The memory that a topic needs in addition to its bytes.
 const TOPIC_OVERHEAD: usize = 64;
 
 /// A set, as in libzmq: the subscriber counts repeated subscriptions and cancels only the last.

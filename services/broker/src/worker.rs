@@ -1,4 +1,4 @@
-//! The workers: each connects to the broker and answers requests of one kind.
+//! The workers: each connects to the broker and provides one service.
 
 use std::convert::Infallible;
 use std::io;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chassis::Shutdown;
+use chassis::client::Backoff;
 use num_bigint::BigInt;
 use num_integer::Integer as _;
 use num_prime::PrimalityTestConfig;
@@ -15,23 +16,23 @@ use tokio::sync::watch;
 
 use crate::zmtp::{Connection, error_of, split_envelope};
 
-/// The most digits of a number, so that no answer takes long.
-pub(crate) const DIGITS_LIMIT: usize = 1000;
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// The maximum number of digits, so that no request takes long.
+pub(crate) const MAX_DIGITS: usize = 1000;
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
+/// The implementation of a service.
 #[derive(Debug)]
-pub(crate) struct Skill {
-    /// The first word of its requests.
-    pub(crate) kind: &'static str,
-    /// Answers the rest of a request. `None` if it is malformed.
-    pub(crate) answer: fn(&str) -> Option<String>,
+pub(crate) struct Handler {
+    /// The service name: the first word of its requests.
+    pub(crate) service: &'static str,
+    /// Computes the reply from the rest of a request. Returns `None` if it is malformed.
+    pub(crate) compute: fn(&str) -> Option<String>,
     pub(crate) usage: &'static str,
 }
 
-pub(crate) static IS_PRIME: Skill = Skill {
-    kind: "isprime",
-    answer: |text| {
+pub(crate) static IS_PRIME: Handler = Handler {
+    service: "isprime",
+    compute: |text| {
         let [number] = numbers(text)?;
         let config = Some(PrimalityTestConfig::strict());
         let is_prime = |number| num_prime::nt_funcs::is_prime(&number, config).probably();
@@ -41,9 +42,9 @@ pub(crate) static IS_PRIME: Skill = Skill {
     usage: "isprime N",
 };
 
-pub(crate) static GCD: Skill = Skill {
-    kind: "gcd",
-    answer: |text| {
+pub(crate) static GCD: Handler = Handler {
+    service: "gcd",
+    compute: |text| {
         let [a, b] = numbers(text)?;
         Some(format!("gcd for {a} {b} is {}", a.gcd(&b)))
     },
@@ -52,90 +53,91 @@ pub(crate) static GCD: Skill = Skill {
 
 fn numbers<const N: usize>(text: &str) -> Option<[BigInt; N]> {
     let words = text.split_whitespace().take(N + 1).map(|word| match word.len() {
-        0..=DIGITS_LIMIT => word.parse().ok(),
+        0..=MAX_DIGITS => word.parse().ok(),
         _ => None,
     });
     words.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
-impl Skill {
-    /// Answers a line. Errors begin with `error: `.
-    pub(crate) fn answer(&self, line: &str) -> String {
+impl Handler {
+    /// Returns the reply to a line. Errors begin with `error: `.
+    pub(crate) fn reply(&self, line: &str) -> String {
         if line.is_empty() {
-            // The broker asks which requests this worker can answer.
-            return self.kind.to_owned();
+            // The broker's first request is empty, and its reply is the service name.
+            return self.service.to_owned();
         }
-        let rest = line.strip_prefix(self.kind).unwrap_or_default();
-        (self.answer)(rest).unwrap_or_else(|| format!("error: {}", self.remedy()))
+        let rest = line.strip_prefix(self.service).unwrap_or_default();
+        (self.compute)(rest).unwrap_or_else(|| format!("error: {}", self.remedy()))
     }
 
-    /// Says what a request must look like.
+    /// Describes a valid request.
     pub(crate) fn remedy(&self) -> String {
-        format!("send `{}` with whole numbers of at most 1,000 digits", self.usage)
+        format!("send `{}` with integers of at most 1,000 digits", self.usage)
     }
 }
 
 /// Where a worker connects.
 #[derive(Debug)]
-pub(crate) enum Server {
+pub(crate) enum Endpoint {
     /// The service port of our broker.
     Service(String),
-    /// The sockets `worker_inputs` and `worker_outputs` of any server of the lab.
-    Lab { inputs: String, outputs: String },
+    /// The sockets `worker_inputs` and `worker_outputs` of the course document (`docs/origin.md`).
+    Compat { inputs: String, outputs: String },
 }
 
-/// What observers see.
+/// The state that a worker reports to the console and the metrics.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct View {
-    /// Whether the broker sends requests.
+    /// Whether the worker is connected to the broker.
     is_connected: bool,
     /// Requests since the start.
-    answered: u64,
+    replies: u64,
 }
 
 /// A worker. Clones share everything.
 #[derive(Clone, Debug)]
 pub(crate) struct Worker {
-    skill: &'static Skill,
+    handler: &'static Handler,
     view: Arc<Mutex<View>>,
     /// Follows `is_connected` of the view.
     pub(crate) is_ready: watch::Sender<bool>,
 }
 
 impl Worker {
-    pub(crate) fn new(skill: &'static Skill) -> Self {
-        Self { skill, view: Arc::default(), is_ready: watch::Sender::default() }
+    pub(crate) fn new(handler: &'static Handler) -> Self {
+        Self { handler, view: Arc::default(), is_ready: watch::Sender::default() }
     }
 
     pub(crate) fn view(&self) -> View {
         *self.view.lock().expect("no holder panics")
     }
 
-    fn change(&self, change: impl FnOnce(&mut View)) {
-        change(&mut self.view.lock().expect("no holder panics"));
+    fn update_view(&self, update_view: impl FnOnce(&mut View)) {
+        update_view(&mut self.view.lock().expect("no holder panics"));
     }
 
     fn set_connected(&self, is_connected: bool) {
-        self.change(|view| view.is_connected = is_connected);
+        self.update_view(|view| view.is_connected = is_connected);
         self.is_ready.send_replace(is_connected);
     }
 
-    /// Answers the requests of a server until shutdown. Connects again when the connection is lost.
-    pub(crate) async fn run(&self, server: &Server, mut shutdown: Shutdown) {
+    /// Serves requests until shutdown. Reconnects when the connection is lost.
+    pub(crate) async fn run(&self, endpoint: &Endpoint, mut shutdown: Shutdown) {
         let working = async {
-            let mut pause = FIRST_PAUSE;
+            let mut backoff = RECONNECT_BACKOFF;
             loop {
-                let Err(reason) = match server {
-                    Server::Service(address) => self.serve(address).await,
-                    Server::Lab { inputs, outputs } => self.serve_lab(inputs, outputs).await,
+                let Err(reason) = match endpoint {
+                    Endpoint::Service(address) => self.serve(address).await,
+                    Endpoint::Compat { inputs, outputs } => {
+                        self.serve_compat(inputs, outputs).await
+                    }
                 };
                 if self.view().is_connected {
-                    pause = FIRST_PAUSE;
+                    backoff.reset();
                 }
                 self.set_connected(false);
-                tracing::warn!(?server, %reason, "no connection to the broker: trying again");
-                tokio::time::sleep(pause).await;
-                pause = (2 * pause).min(LONGEST_PAUSE);
+                tracing::warn!(?endpoint, %reason, "no connection to the broker: retrying");
+                backoff.wait().await;
             }
         };
         tokio::select! {
@@ -149,14 +151,14 @@ impl Worker {
         self.set_connected(true);
         loop {
             let (envelope, request) = split_envelope(broker.receive().await?, false);
-            broker.send(&envelope, &self.answer(request).await?).await?;
+            broker.send(&envelope, &self.reply(request).await?).await?;
         }
     }
 
-    async fn serve_lab(&self, inputs: &str, outputs: &str) -> io::Result<Infallible> {
+    async fn serve_compat(&self, inputs: &str, outputs: &str) -> io::Result<Infallible> {
         let mut outputs = Connection::open(outputs, "PUB").await?;
         let mut inputs = Connection::open(inputs, "SUB").await?;
-        inputs.subscribe(self.skill.kind).await?;
+        inputs.subscribe(self.handler.service).await?;
         self.set_connected(true);
         loop {
             let request = tokio::select! {
@@ -167,23 +169,23 @@ impl Worker {
             if request.is_empty() {
                 continue;
             }
-            let answer = self.answer(request).await?;
-            // The workers of the lab ignore malformed lines.
-            if error_of(&answer).is_none() {
-                outputs.send(&[], &answer).await?;
+            let reply = self.reply(request).await?;
+            // Legacy workers ignore malformed lines.
+            if error_of(&reply).is_none() {
+                outputs.send(&[], &reply).await?;
             }
         }
     }
 
-    /// Answers a request, whose frames are words of one line.
-    async fn answer(&self, request: Vec<Bytes>) -> io::Result<[Bytes; 1]> {
-        let (skill, line) = (self.skill, request.join(&b' '));
-        // On another thread, so that the health of this process can be checked meanwhile.
-        let answering =
-            tokio::task::spawn_blocking(move || skill.answer(&String::from_utf8_lossy(&line)));
-        let answer = answering.await?;
-        self.change(|view| view.answered += 1);
-        Ok([answer.into()])
+    /// Computes the reply to a request, whose frames are words of one line.
+    async fn reply(&self, request: Vec<Bytes>) -> io::Result<[Bytes; 1]> {
+        let (handler, line) = (self.handler, request.join(&b' '));
+        // Runs on another thread, so that health checks are still served.
+        let computing =
+            tokio::task::spawn_blocking(move || handler.reply(&String::from_utf8_lossy(&line)));
+        let reply = computing.await?;
+        self.update_view(|view| view.replies += 1);
+        Ok([reply.into()])
     }
 }
 
@@ -192,24 +194,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_have_the_words_of_the_lab() {
-        for (line, answer) in [
+    fn replies_have_the_format_of_the_course_document() {
+        for (line, reply) in [
             ("isprime 15492781", "15492781 is prime"),
             ("isprime 15492810", "15492810 is not prime"),
             ("isprime -7", "-7 is not prime"),
             ("isprime 170141183460469231731687303715884105727", "is prime"),
         ] {
-            assert!(IS_PRIME.answer(line).ends_with(answer), "{line}");
+            assert!(IS_PRIME.reply(line).ends_with(reply), "{line}");
         }
-        assert_eq!(GCD.answer("gcd 12 -18"), "gcd for 12 -18 is 6");
+        assert_eq!(GCD.reply("gcd 12 -18"), "gcd for 12 -18 is 6");
     }
 
     #[test]
-    fn malformed_requests_are_answered_with_the_usage() {
-        let error = "error: send `gcd A B` with whole numbers of at most 1,000 digits";
-        let too_long = format!("gcd 1 {}", "1".repeat(DIGITS_LIMIT + 1));
+    fn malformed_requests_get_the_usage_as_an_error() {
+        let error = "error: send `gcd A B` with integers of at most 1,000 digits";
+        let too_long = format!("gcd 1 {}", "1".repeat(MAX_DIGITS + 1));
         for line in ["gcd", "gcd 1", "gcd 1 2 3", "gcd a b", &too_long] {
-            assert_eq!(GCD.answer(line), error, "{line}");
+            assert_eq!(GCD.reply(line), error, "{line}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What `ensemble test broker` does: clients send several requests at once, and compare the
-//! answers.
+//! The fault test `ensemble test broker`: clients pipeline requests while faults are injected, and
+//! the checker compares every reply with the expected one.
 
 mod bugs;
 
@@ -16,18 +16,18 @@ use tokio::time::timeout;
 use crate::worker::{GCD, IS_PRIME};
 use crate::zmtp::Connection;
 
-/// Numbers are below this, so that few are drawn twice.
+/// Numbers are below this bound, which makes repetitions rare.
 const NUMBERS: u64 = 1 << 30;
-/// The most requests that a client sends at once.
+/// The maximum number of requests that a client has in flight.
 const REQUESTS_LIMIT: usize = 4;
 
-/// The proof of the broker.
+/// The fault test of the broker.
 pub static WORKLOAD: Workload = Workload {
     system: "broker",
-    about: "Clients have numbers tested and common divisors computed, several at once.",
-    client: |client| Box::pin(ask(client)),
+    about: "Clients send several `isprime` and `gcd` requests at once.",
+    client: |client| Box::pin(run_client(client)),
     finish: None,
-    judge,
+    judge: check_history,
     faults: NemesisConfig {
         at_once: |nodes| nodes,
         is_target: |view| view["service_port"].is_u64(),
@@ -36,8 +36,8 @@ pub static WORKLOAD: Workload = Workload {
     bugs: bugs::BUGS,
 };
 
-/// Draws an operation and its input.
-fn request(random: &mut StdRng) -> (&'static str, Value) {
+/// Returns a random operation and its input.
+fn random_request(random: &mut StdRng) -> (&'static str, Value) {
     let mut number = || random.random_range(0..NUMBERS);
     match number() % 2 {
         0 => ("isprime", json!({ "line": format!("isprime {}", number()) })),
@@ -49,41 +49,41 @@ fn line(input: &Value) -> &str {
     input["line"].as_str().unwrap_or_default()
 }
 
-/// The right answer to a line.
-fn answer(line: &str) -> String {
-    if line.starts_with(GCD.kind) { GCD.answer(line) } else { IS_PRIME.answer(line) }
+/// Returns the correct reply to a line.
+fn expected_reply(line: &str) -> String {
+    if line.starts_with(GCD.service) { GCD.reply(line) } else { IS_PRIME.reply(line) }
 }
 
-async fn ask(mut client: Client) -> Result<(), Failure> {
+async fn run_client(mut client: Client) -> Result<(), Failure> {
     let addresses = client.other_addresses("broker", "service_port").await?;
     let (mut connection, mut serial) = (None, 0_u64);
     while client.next().await {
         let mut calls = BTreeMap::new();
         for _ in 0..client.random.random_range(1..=REQUESTS_LIMIT) {
-            let (operation, input) = request(&mut client.random);
+            let (operation, input) = random_request(&mut client.random);
             let call = client.begin(operation, &input);
             serial += 1;
             let id = Bytes::copy_from_slice(&serial.to_be_bytes());
             calls.insert(id, (line(&input).to_owned(), call));
         }
-        let asking = async {
+        let exchange = async {
             let broker = match &mut connection {
                 Some(broker) => broker,
                 None => connection.insert(Connection::open(&addresses[0], "DEALER").await?),
             };
-            ask_all(&client, broker, &mut calls).await
+            send_all(&client, broker, &mut calls).await
         };
-        if !matches!(timeout(client.deadline(), asking).await, Ok(Ok(()))) {
-            // Late answers are lost with the connection.
+        if !matches!(timeout(client.deadline(), exchange).await, Ok(Ok(()))) {
+            // Late replies are dropped with the connection.
             connection = None;
         }
     }
     Ok(())
 }
 
-/// Sends requests at once, and waits for the answer to each. The broker returns the id of a request
-/// with its answer.
-async fn ask_all(
+/// Pipelines requests, and waits for all replies. The broker returns the id of a request in the
+/// envelope of its reply.
+async fn send_all(
     client: &Client,
     broker: &mut Connection,
     calls: &mut BTreeMap<Bytes, (String, CallInProgress)>,
@@ -93,24 +93,24 @@ async fn ask_all(
     }
     while !calls.is_empty() {
         let frames = broker.receive().await?;
-        let answer = frames.last().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
+        let reply = frames.last().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
         match frames.first().and_then(|id| calls.remove(id)) {
-            Some((_, call)) if answer.starts_with("error: ") => call.failed(answer),
-            Some((_, call)) => call.answered(answer),
-            None => client.begin("nothing", json!({})).answered(answer),
+            Some((_, call)) if reply.starts_with("error: ") => call.failed(reply),
+            Some((_, call)) => call.answered(reply),
+            None => client.begin("nothing", json!({})).answered(reply),
         }
     }
     Ok(())
 }
 
-fn judge(history: &History) -> Vec<CheckResult> {
-    let title = "Every answer is right, and belongs to its request, which has no other";
-    vec![history.check_responses("broker/right-answers", title, |input, answer| {
+fn check_history(history: &History) -> Vec<CheckResult> {
+    let title = "Every reply is correct, and is the only one to its request";
+    vec![history.check_responses("broker/correct-replies", title, |input, reply| {
         let line = line(input);
-        match self::answer(line) {
-            _ if line.is_empty() => Err(format!("there is no request for the answer {answer}")),
-            expected if *answer == expected => Ok(()),
-            expected => Err(format!("the answer to {line} is {expected}, not {answer}")),
+        match expected_reply(line) {
+            _ if line.is_empty() => Err(format!("there is no request for the reply {reply}")),
+            expected if *reply == expected => Ok(()),
+            expected => Err(format!("the reply to {line} is {expected}, not {reply}")),
         }
     })]
 }

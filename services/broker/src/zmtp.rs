@@ -1,9 +1,9 @@
 //! The wire protocol of ZeroMQ: [ZMTP 3.1](https://rfc.zeromq.org/spec/37/) without encryption.
 //!
-//! The broker speaks it itself, because strangers reach its ports. The crate `zeromq` accepts
-//! frames of any length, so that nine bytes can exhaust the memory of a process. It also waits for
-//! slow readers, and cannot be given a connection that something else has checked. Here a message
-//! that is too long is skipped without being stored.
+//! The broker implements it itself, because untrusted peers reach its ports. The crate `zeromq`
+//! accepts frames of any length, so that nine bytes can exhaust the memory of a process. It also
+//! blocks on slow readers, and cannot take over an accepted connection. Here a message that is too
+//! long is skipped without being stored.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -16,36 +16,36 @@ use tokio::time::timeout;
 
 /// The highest limit that a broker can have for a message, in bytes.
 pub(crate) const MESSAGE_LIMIT: usize = 1 << 30;
-/// The bytes that a message may have beyond its limit, for the addresses before its body.
+/// The bytes that a message may have beyond its limit, for its envelope.
 const ENVELOPE_BYTES: usize = 4096;
-/// The most bytes of a command.
+/// The maximum size of a command.
 const COMMAND_LIMIT: usize = 64 << 10;
 /// A frame counts as at least this many bytes, because even an empty one needs memory.
 const MIN_FRAME_BYTES: usize = size_of::<Bytes>();
-/// A peer must introduce itself within this time.
+/// A peer must complete the handshake within this time.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A client sends a heartbeat after this silence.
-const HEARTBEAT: Duration = Duration::from_secs(2);
-/// A client gives up on a server after so many heartbeats without a sign of life.
-const HEARTBEATS_LIMIT: u32 = 5;
+/// A client sends a heartbeat (PING) when it has received nothing for this time.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// A client disconnects after this many heartbeats without a reply.
+const HEARTBEAT_LIVENESS: u32 = 5;
 
 const MORE: u8 = 1;
 const LONG: u8 = 2;
 const COMMAND: u8 = 4;
 const SOCKET_TYPE: &[u8] = b"Socket-Type";
 
-/// What a peer sends.
+/// A message or a command from a peer.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Received {
     /// The frames of a message.
     Message(Vec<Bytes>),
     /// The first frames of a message that is too long.
     Truncated(Vec<Bytes>),
-    /// The first command: the type of the peer's socket, such as `REQ`.
+    /// The READY command of the handshake, with the peer's socket type, such as `REQ`.
     Ready(Bytes),
-    /// A heartbeat. The answer contains the same bytes.
+    /// A heartbeat with its context, which the PONG repeats.
     Ping(Bytes),
-    /// Another command, which needs no answer.
+    /// Another command, which needs no reply.
     Other,
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn split_envelope(
     (frames, body)
 }
 
-/// The reason, if this body is an error of the broker or of a worker.
+/// Returns the reason if this body is an error of the broker or of a worker.
 pub(crate) fn error_of(body: &[Bytes]) -> Option<&str> {
     let [text] = body else { return None };
     str::from_utf8(text.strip_prefix(b"error: ")?).ok()
@@ -75,7 +75,7 @@ pub(crate) fn error_of(body: &[Bytes]) -> Option<&str> {
 /// Splits received bytes into messages and commands.
 #[derive(Debug, Default)]
 struct Decoder {
-    /// The most bytes of a message.
+    /// The maximum size of a message.
     limit: usize,
     /// The complete frames of an incomplete message.
     frames: Vec<Bytes>,
@@ -88,7 +88,7 @@ struct Decoder {
 struct PartialFrame {
     flags: u8,
     missing: usize,
-    /// `None` if the frame is skipped. It grows as bytes arrive, because a header can lie.
+    /// `None` if the frame is skipped. It grows as bytes arrive, because the length is untrusted.
     body: Option<Vec<u8>>,
 }
 
@@ -149,18 +149,18 @@ impl Decoder {
     }
 }
 
-/// The error for a peer that breaks a rule.
+/// Returns the error for a protocol violation.
 pub(crate) fn violation(what: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, what.into())
 }
 
 /// Takes a string that begins with its length in `N` bytes.
 fn take<const N: usize>(input: &mut Bytes) -> io::Result<Bytes> {
-    let wrong = || violation("a command ends too early");
-    let length = input.get(..N).ok_or_else(wrong)?;
+    let too_short = || violation("a command ends too early");
+    let length = input.get(..N).ok_or_else(too_short)?;
     let length = length.iter().fold(0, |sum: usize, &byte| (sum << 8) | usize::from(byte));
     input.advance(N);
-    if length > input.len() { Err(wrong()) } else { Ok(input.split_to(length)) }
+    if length > input.len() { Err(too_short()) } else { Ok(input.split_to(length)) }
 }
 
 fn command(mut body: Bytes) -> io::Result<Received> {
@@ -175,9 +175,9 @@ fn command(mut body: Bytes) -> io::Result<Received> {
             }
             Ok(Received::Ready(socket))
         }
-        // Two bytes say how long the peer waits for an answer. At most 16 more follow.
+        // The first two bytes are the TTL. The context of at most 16 bytes follows.
         b"PING" if body.len() >= 2 => Ok(Received::Ping(body.slice(2..body.len().min(18)))),
-        // Older peers send subscriptions as messages that begin with 1 or 0.
+        // ZMTP 3.0 sends subscriptions as messages that begin with 1 or 0, so these become such.
         b"SUBSCRIBE" => Ok(Received::Message(vec![[&[1], &*body].concat().into()])),
         b"CANCEL" => Ok(Received::Message(vec![[&[0], &*body].concat().into()])),
         _ => Ok(Received::Other),
@@ -205,7 +205,7 @@ pub(crate) fn encode(envelope: &[Bytes], body: &[Bytes]) -> Bytes {
     output.into()
 }
 
-/// Encodes the answer to a heartbeat.
+/// Encodes the reply to a PING.
 pub(crate) fn pong(context: &[u8]) -> Bytes {
     let mut output = Vec::new();
     write_command(&mut output, "PONG", context);
@@ -229,7 +229,7 @@ fn write_ready(output: &mut Vec<u8>, socket: &str) {
     write_command(output, "READY", &body);
 }
 
-/// Version 3.1 with the mechanism NULL.
+/// Returns the 64 bytes that ZMTP calls the greeting: version 3.1, security mechanism NULL.
 fn greeting() -> [u8; 64] {
     let mut greeting = [0; 64];
     (greeting[0], greeting[9], greeting[10], greeting[11]) = (0xff, 0x7f, 3, 1);
@@ -237,12 +237,12 @@ fn greeting() -> [u8; 64] {
     greeting
 }
 
-/// What a peer has said about itself.
+/// The properties of a peer, from its handshake.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     /// The type of its socket, such as `REQ`.
     socket: Bytes,
-    /// Whether it answers heartbeats: since version 3.1.
+    /// Whether it replies to heartbeats, which ZMTP 3.1 added.
     has_heartbeats: bool,
 }
 
@@ -262,17 +262,17 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// Sends our greeting to a peer, and waits until it has introduced itself.
+    /// Sends the first bytes of our handshake, and waits for the handshake of the peer.
     async fn open(
         stream: TcpStream,
         limit: usize,
-        greeting: &[u8],
+        handshake: &[u8],
     ) -> io::Result<(Peer, Self, OwnedWriteHalf)> {
         stream.set_nodelay(true)?;
         let (stream, mut output) = stream.into_split();
         let mut input = Self { stream, bytes: BytesMut::new(), decoder: Decoder::default() };
-        output.write_all(greeting).await?;
-        let peer = input.introduction().await?;
+        output.write_all(handshake).await?;
+        let peer = input.read_handshake().await?;
         input.decoder.limit = limit + ENVELOPE_BYTES;
         Ok((peer, input, output))
     }
@@ -297,18 +297,18 @@ impl Input {
         }
     }
 
-    /// Waits for the greeting and the introduction of the peer.
-    async fn introduction(&mut self) -> io::Result<Peer> {
-        let foreign = || violation("the peer does not speak ZeroMQ (ZMTP 3 without encryption)");
+    /// Waits for the 64-byte header and the READY command of the peer.
+    async fn read_handshake(&mut self) -> io::Result<Peer> {
+        let not_zmtp = || violation("the peer does not use ZeroMQ (ZMTP 3 without encryption)");
         while self.bytes.len() < greeting().len() {
             self.read().await?;
             if self.bytes[0] != 0xff {
-                return Err(foreign());
+                return Err(not_zmtp());
             }
         }
         let theirs = self.bytes.split_to(greeting().len());
         if theirs[9] != 0x7f || theirs[10] < 3 || theirs[12..17] != *b"NULL\0" {
-            return Err(foreign());
+            return Err(not_zmtp());
         }
         let Received::Ready(socket) = self.receive().await? else {
             return Err(violation("the peer rejects this type of socket"));
@@ -317,9 +317,8 @@ impl Input {
     }
 }
 
-/// Introduces a server to a client that has connected. `socket` returns the type of our socket for
-/// that of the client, or `None` if the client is wrong here. Longer messages than about `limit`
-/// bytes are truncated.
+/// Performs the server's side of the handshake. `socket` returns our socket type for that of the
+/// client, or `None` to reject the client. Messages longer than about `limit` bytes are truncated.
 pub(crate) async fn accept(
     stream: TcpStream,
     limit: usize,
@@ -328,12 +327,12 @@ pub(crate) async fn accept(
     let accepting = async {
         let (peer, input, mut output) = Input::open(stream, limit, &greeting()).await?;
         let socket = socket(&peer.socket);
-        let mut answer = Vec::new();
+        let mut reply = Vec::new();
         match socket {
-            Some(socket) => write_ready(&mut answer, socket),
-            None => write_command(&mut answer, "ERROR", b"\x11wrong socket type"),
+            Some(socket) => write_ready(&mut reply, socket),
+            None => write_command(&mut reply, "ERROR", b"\x11wrong socket type"),
         }
-        output.write_all(&answer).await?;
+        output.write_all(&reply).await?;
         socket.ok_or_else(|| violation("the peer has a wrong type of socket"))?;
         Ok((peer, input, output))
     };
@@ -355,9 +354,9 @@ impl Connection {
     pub(crate) async fn open(address: &str, socket: &str) -> io::Result<Self> {
         let opening = async {
             let stream = TcpStream::connect(address).await?;
-            let mut introduction = greeting().to_vec();
-            write_ready(&mut introduction, socket);
-            let (peer, input, output) = Input::open(stream, MESSAGE_LIMIT, &introduction).await?;
+            let mut handshake = greeting().to_vec();
+            write_ready(&mut handshake, socket);
+            let (peer, input, output) = Input::open(stream, MESSAGE_LIMIT, &handshake).await?;
             let fits = match socket {
                 "REQ" => peer.is("ROUTER") || peer.is("REP"),
                 "SUB" => peer.is("PUB") || peer.is("XPUB"),
@@ -384,7 +383,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits for the next message. Sends and answers heartbeats meanwhile.
+    /// Waits for the next message. Sends heartbeats and replies to them meanwhile.
     pub(crate) async fn receive(&mut self) -> io::Result<Vec<Bytes>> {
         loop {
             if let Some(frames) = self.early.take() {
@@ -403,10 +402,10 @@ impl Connection {
                 Some(Received::Truncated(_)) => return Err(violation("a message is too long")),
                 Some(Received::Ping(context)) => self.output.write_all(&pong(&context)).await?,
                 Some(Received::Ready(_) | Received::Other) => return Ok(None),
-                None => match timeout(HEARTBEAT, self.input.read()).await {
+                None => match timeout(HEARTBEAT_INTERVAL, self.input.read()).await {
                     Ok(read) => heartbeats = read.map(|()| 0)?,
                     Err(_) if !self.peer.has_heartbeats => (),
-                    Err(silence) if heartbeats == HEARTBEATS_LIMIT => return Err(silence.into()),
+                    Err(elapsed) if heartbeats == HEARTBEAT_LIVENESS => return Err(elapsed.into()),
                     Err(_) => heartbeats += self.ping().await.map(|()| 1)?,
                 },
             }
@@ -415,7 +414,7 @@ impl Connection {
 
     async fn ping(&mut self) -> io::Result<()> {
         let mut bytes = Vec::new();
-        // Two zeros: the server need not expect further heartbeats.
+        // The TTL is zero: the server need not expect further heartbeats.
         write_command(&mut bytes, "PING", &[0, 0]);
         self.output.write_all(&bytes).await
     }
@@ -432,7 +431,7 @@ mod tests {
 
     const LIMIT: usize = 1000;
 
-    /// Decodes byte by byte, as a slow network delivers them.
+    /// Decodes the bytes one by one, as a slow network delivers them.
     fn decode_all(bytes: &[u8]) -> io::Result<Vec<Received>> {
         let mut decoder = Decoder { limit: LIMIT, ..Decoder::default() };
         let (mut input, mut received) = (BytesMut::new(), Vec::new());
@@ -471,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_understood_and_malformed_ones_rejected() {
+    fn commands_are_decoded_and_malformed_ones_rejected() {
         let mut bytes = Vec::new();
         write_ready(&mut bytes, "REP");
         assert_eq!(decode(&bytes).unwrap(), Some(Received::Ready("REP".into())));

@@ -1,5 +1,5 @@
-//! Real processes on loopback. Clients and workers use the crate `zeromq`, which is not ours;
-//! `containers.py` uses libzmq.
+//! Tests real processes on loopback. Clients and workers use the third-party crate `zeromq`; the
+//! container tests use libzmq.
 
 use std::time::Duration;
 
@@ -64,8 +64,8 @@ impl Broker {
         Process::start(env!("CARGO_BIN_EXE_broker-prime"), variables)
     }
 
-    /// Starts a worker on the lab's sockets.
-    fn start_lab_gcd(&self) -> Process {
+    /// Starts a worker on the compat sockets.
+    fn start_legacy_gcd(&self) -> Process {
         let variables = [
             ("BROKER_ADDRESS", port_of(&self.addresses[2])),
             ("BROKER_OUTPUTS_ADDRESS", port_of(&self.addresses[3])),
@@ -79,31 +79,31 @@ impl Broker {
         view.await.expect("a view")
     }
 
-    /// Connects a worker for this kind to the service port.
-    async fn worker(&self, kind: &str) -> RepSocket {
+    /// Connects a worker for this service to the service port.
+    async fn worker(&self, service: &str) -> RepSocket {
         let mut worker = self.connect(SERVICE, RepSocket::new()).await;
         assert_eq!(receive(&mut worker).await, "");
-        worker.send(kind.into()).await.expect("sent");
+        worker.send(service.into()).await.expect("sent");
         worker
     }
 
-    /// Connects a client of the lab, and waits until its subscription has taken effect.
-    async fn lab_client(&self) -> (ReqSocket, SubSocket) {
+    /// Connects a legacy client, and waits until its subscription has taken effect.
+    async fn legacy_client(&self) -> (ReqSocket, SubSocket) {
         let mut inputs = self.connect(0, ReqSocket::new()).await;
         let mut outputs = self.connect(1, SubSocket::new()).await;
         outputs.subscribe("").await.expect("subscribed");
         until(&self.process, async || {
-            ask(&mut inputs, "hello").await;
+            round_trip(&mut inputs, "hello").await;
             timeout(Duration::from_millis(100), outputs.recv()).await.ok()
         })
         .await
         .expect("the line, because no worker receives it");
-        ask(&mut inputs, "last").await;
+        round_trip(&mut inputs, "last").await;
         while receive(&mut outputs).await != "last" {}
         (inputs, outputs)
     }
 
-    /// Connects a publisher to `worker_outputs`, and waits until this subscriber hears it.
+    /// Connects a publisher to `worker_outputs`, and waits until its messages reach the subscriber.
     async fn publisher(&self, subscriber: &mut SubSocket) -> PubSocket {
         let mut publisher = self.connect(3, PubSocket::new()).await;
         until(&self.process, async || {
@@ -133,7 +133,7 @@ async fn receive(socket: &mut impl SocketRecv) -> String {
     received.try_into().expect("one frame of text")
 }
 
-async fn ask(client: &mut ReqSocket, line: &str) -> String {
+async fn round_trip(client: &mut ReqSocket, line: &str) -> String {
     client.send(line.into()).await.expect("sent");
     receive(client).await
 }
@@ -147,27 +147,27 @@ async fn send_frames(socket: &mut impl SocketSend, frames: &[Bytes]) {
 }
 
 #[tokio::test]
-async fn lab_client_reads_one_message_for_each_line() {
+async fn legacy_client_reads_one_message_for_each_line() {
     let broker = Broker::start().await;
-    let (mut inputs, mut outputs) = broker.lab_client().await;
+    let (mut inputs, mut outputs) = broker.legacy_client().await;
     let missing = "error: no worker for gcd is connected; start one";
-    assert_eq!(ask(&mut inputs, "gcd 12 18").await, missing);
+    assert_eq!(round_trip(&mut inputs, "gcd 12 18").await, missing);
     assert_eq!(receive(&mut outputs).await, missing);
 
-    let _workers = [broker.start_prime(), broker.start_lab_gcd(), broker.start_lab_gcd()];
+    let _workers = [broker.start_prime(), broker.start_legacy_gcd(), broker.start_legacy_gcd()];
     let mut client = broker.client().await;
-    assert_eq!(ask(&mut client, "isprime 2").await, "2 is prime");
-    // The service port reaches the lab's workers, and their answer is not published.
-    assert_eq!(ask(&mut client, "gcd 4 6").await, "gcd for 4 6 is 2");
-    for (line, answer) in [
+    assert_eq!(round_trip(&mut client, "isprime 2").await, "2 is prime");
+    // The service port reaches the legacy workers, and their reply is not published.
+    assert_eq!(round_trip(&mut client, "gcd 4 6").await, "gcd for 4 6 is 2");
+    for (line, reply) in [
         ("gcd 12 18", "gcd for 12 18 is 6"),
         ("isprime 7", "7 is prime"),
         ("gcd 12 18", "gcd for 12 18 is 6"),
         ("good morning", "good morning"),
         ("gcd 7 14", "gcd for 7 14 is 7"),
     ] {
-        assert_eq!(ask(&mut inputs, line).await, "ok");
-        assert_eq!(receive(&mut outputs).await, answer);
+        assert_eq!(round_trip(&mut inputs, line).await, "ok");
+        assert_eq!(receive(&mut outputs).await, reply);
     }
 }
 
@@ -182,7 +182,7 @@ async fn every_frame_is_forwarded() {
     send_frames(&mut worker, &reply).await;
     assert_eq!(receive_frames(&mut client).await, reply);
 
-    let (mut inputs, mut outputs) = broker.lab_client().await;
+    let (mut inputs, mut outputs) = broker.legacy_client().await;
     send_frames(&mut inputs, &request).await;
     assert_eq!(receive_frames(&mut worker).await, request);
     send_frames(&mut worker, &reply).await;
@@ -197,12 +197,12 @@ async fn every_frame_is_forwarded() {
 async fn long_request_or_reply_is_an_error_that_names_the_setting() {
     let broker = Broker::with(&[("BROKER_MAX_MESSAGE_BYTES", "5000")]).await;
     let (mut worker, mut client) = (broker.worker("x").await, broker.client().await);
-    let (mut inputs, mut outputs) = broker.lab_client().await;
+    let (mut inputs, mut outputs) = broker.legacy_client().await;
     let text = |length: usize| format!("{:length$}", "x");
     let error = |what| format!("error: the {what} is longer than BROKER_MAX_MESSAGE_BYTES=5000");
     for length in [5001, 60_000] {
-        assert!(ask(&mut client, &text(length)).await.starts_with(&error("request")));
-        assert!(ask(&mut inputs, &text(length)).await.starts_with(&error("request")));
+        assert!(round_trip(&mut client, &text(length)).await.starts_with(&error("request")));
+        assert!(round_trip(&mut inputs, &text(length)).await.starts_with(&error("request")));
         assert!(receive(&mut outputs).await.starts_with(&error("request")));
         client.send(text(5000).into()).await.expect("sent");
         assert_eq!(receive(&mut worker).await, text(5000));
@@ -218,18 +218,18 @@ async fn subscriber_that_does_not_read_stays_connected_and_its_losses_are_counte
     let limits = [("BROKER_MAX_MESSAGE_BYTES", "32000"), ("BROKER_MAX_QUEUE_BYTES", "2000000")];
     let broker = Broker::with(&limits).await;
     let mut slow = TcpStream::connect(&broker.addresses[1]).await.expect("it listens");
-    // It subscribes to `x`. The answer to its heartbeat shows that the broker has read that.
-    let hello = [&introduction("SUB")[..], b"\0\x02\x01x", b"\x04\x07\x04PING\0\0"];
+    // The client subscribes to `x`. The PONG shows that the broker has read the subscription.
+    let hello = [&handshake("SUB")[..], b"\0\x02\x01x", b"\x04\x07\x04PING\0\0"];
     slow.write_all(&hello.concat()).await.expect("sent");
     let mut received = Vec::new();
     while !received.ends_with(b"PONG") {
         received.push(slow.read_u8().await.expect("a byte"));
     }
-    let (mut inputs, mut healthy) = broker.lab_client().await;
+    let (mut inputs, mut healthy) = broker.legacy_client().await;
     let (line, mut sent) = ("x".repeat(LENGTH), 0);
     while sent % 50 != 0 || broker.view().await["dropped"] == 0 {
         assert!(sent < 5000, "nothing is dropped");
-        ask(&mut inputs, &line).await;
+        round_trip(&mut inputs, &line).await;
         assert_eq!(receive(&mut healthy).await, line);
         sent += 1;
     }
@@ -237,7 +237,7 @@ async fn subscriber_that_does_not_read_stays_connected_and_its_losses_are_counte
     // Each message has a header of nine bytes.
     let mut kept = vec![0; (sent - dropped) * (9 + LENGTH)];
     timeout(DEADLINE, slow.read_exact(&mut kept)).await.expect("in time").expect("all others");
-    ask(&mut inputs, "x!").await;
+    round_trip(&mut inputs, "x!").await;
     let mut next = [0; 4];
     timeout(DEADLINE, slow.read_exact(&mut next)).await.expect("in time").expect("the next");
     assert_eq!(&next, b"\0\x02x!");
@@ -245,7 +245,7 @@ async fn subscriber_that_does_not_read_stays_connected_and_its_losses_are_counte
 }
 
 #[tokio::test]
-async fn stopping_broker_answers_open_requests() {
+async fn stopping_broker_fails_pending_requests() {
     let broker = Broker::start().await;
     let (mut worker, mut client) = (broker.worker("job").await, broker.client().await);
     client.send("job".into()).await.expect("sent");
@@ -255,7 +255,7 @@ async fn stopping_broker_answers_open_requests() {
 }
 
 #[tokio::test]
-async fn requests_of_a_dead_or_frozen_worker_are_done_by_another() {
+async fn requests_of_a_dead_or_frozen_worker_are_retried_on_another() {
     let broker = Broker::with(&[("BROKER_STALL_TIMEOUT_MS", "200")]).await;
     let mut worker = broker.worker("isprime").await;
     let mut client = broker.client().await;
@@ -266,28 +266,28 @@ async fn requests_of_a_dead_or_frozen_worker_are_done_by_another() {
     assert_eq!(receive(&mut client).await, "7 is prime");
     first.signal(Signal::STOP);
     let _second = broker.start_prime();
-    assert_eq!(ask(&mut client, "isprime 8").await, "8 is not prime");
-    assert_eq!(ask(&mut client, "isprime 11").await, "11 is prime");
+    assert_eq!(round_trip(&mut client, "isprime 8").await, "8 is not prime");
+    assert_eq!(round_trip(&mut client, "isprime 11").await, "11 is prime");
 }
 
-/// The greeting and introduction of a client, as the specification has them.
-fn introduction(socket: &str) -> Vec<u8> {
-    let mut greeting = vec![0; 64];
-    (greeting[0], greeting[9], greeting[10]) = (0xff, 0x7f, 3);
-    greeting[12..16].copy_from_slice(b"NULL");
-    greeting.extend(b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03");
-    greeting.extend(socket.as_bytes());
-    greeting
+/// Returns the handshake of a client, as the specification defines it.
+fn handshake(socket: &str) -> Vec<u8> {
+    let mut bytes = vec![0; 64];
+    (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
+    bytes[12..16].copy_from_slice(b"NULL");
+    bytes.extend(b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03");
+    bytes.extend(socket.as_bytes());
+    bytes
 }
 
 #[tokio::test]
 async fn hostile_and_vanishing_clients_do_not_stop_the_broker() {
     let broker = Broker::start().await;
     let _prime = broker.start_prime();
-    // A frame of 2^62 bytes, before and after the introduction.
+    // A frame of 2^62 bytes, before and after the READY command.
     let huge = b"\x02\x40\0\0\0\0\0\0\0";
     for address in &broker.addresses[..5] {
-        for hello in [&introduction("REQ")[..64], &introduction("REQ")] {
+        for hello in [&handshake("REQ")[..64], &handshake("REQ")] {
             let mut stream = TcpStream::connect(address).await.expect("it listens");
             stream.write_all(&[hello, huge].concat()).await.expect("sent");
             let _ = stream.shutdown().await;
@@ -300,11 +300,11 @@ async fn hostile_and_vanishing_clients_do_not_stop_the_broker() {
         let mut client = broker.client().await;
         client.send("isprime 7".into()).await.expect("sent");
     }
-    assert_eq!(ask(&mut broker.client().await, "isprime 7").await, "7 is prime");
+    assert_eq!(round_trip(&mut broker.client().await, "isprime 7").await, "7 is prime");
 }
 
 #[tokio::test]
-async fn thousands_of_clients_receive_their_own_answers() {
+async fn thousands_of_clients_receive_their_own_replies() {
     chassis::platform::raise_file_limit();
     let broker = Broker::start().await;
     let _prime = broker.start_prime();
@@ -312,39 +312,39 @@ async fn thousands_of_clients_receive_their_own_answers() {
     for _ in 0..5000 {
         clients.push(broker.client().await);
     }
-    let mut asking = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (number, mut client) in clients.into_iter().enumerate() {
-        asking.spawn(async move {
-            let answer = ask(&mut client, &format!("isprime {number}")).await;
-            assert!(answer.starts_with(&format!("{number} is ")), "{number}: {answer}");
+        requests.spawn(async move {
+            let reply = round_trip(&mut client, &format!("isprime {number}")).await;
+            assert!(reply.starts_with(&format!("{number} is ")), "{number}: {reply}");
             client
         });
     }
-    assert_eq!(asking.join_all().await.len(), 5000);
+    assert_eq!(requests.join_all().await.len(), 5000);
 }
 
 #[tokio::test]
-async fn commands_answer_in_the_words_of_the_lab() {
+async fn commands_print_the_output_of_the_course_document() {
     let broker = Broker::start().await;
     let _prime = broker.start_prime();
     let shell = Shell::new(&broker::COMMANDS, &broker.addresses[5..]);
     assert_eq!(shell.succeed("isprime 7 -8").await.text, "7 is prime\n-8 is not prime\n");
-    let usage = "send `isprime N` with whole numbers of at most 1,000 digits";
+    let usage = "send `isprime N` with integers of at most 1,000 digits";
     assert_eq!(shell.fail("isprime seven", 1).await, usage);
-    let _gcd = broker.start_lab_gcd();
+    let _gcd = broker.start_legacy_gcd();
     assert_eq!(shell.succeed("gcd 12 18").await.text, "gcd for 12 18 is 6\n");
     let checked = shell.succeed("check --during 0.5").await;
     assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
 }
 
 #[tokio::test]
-async fn client_uses_the_service_port_or_the_sockets_of_the_lab() {
+async fn client_uses_the_service_port_or_the_compat_sockets() {
     let broker = Broker::start().await;
     let _prime = broker.start_prime();
     for addresses in [&broker.addresses[SERVICE..=SERVICE], &broker.addresses[..2]] {
         let mut client = broker::Client::connect(addresses).await.expect("connected");
-        let answer = timeout(DEADLINE, client.ask("isprime 07".into())).await.expect("in time");
-        assert_eq!(answer.expect("an answer"), ["7 is prime"]);
+        let reply = timeout(DEADLINE, client.request("isprime 07".into())).await.expect("in time");
+        assert_eq!(reply.expect("a reply"), ["7 is prime"]);
     }
     let wrong = broker::Client::connect(&broker.addresses[2..3]).await.expect_err("for workers");
     assert!(wrong.to_string().ends_with("rejects this type of socket"), "{wrong}");

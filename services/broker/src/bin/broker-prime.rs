@@ -1,4 +1,4 @@
-//! The role broker-prime: see `broker`.
+//! The entry point of `broker-prime`. The code is in the library `broker`.
 
 fn main() -> std::process::ExitCode {
     chassis::run(&broker::PRIME)

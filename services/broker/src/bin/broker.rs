@@ -1,4 +1,4 @@
-//! The role broker: see `broker`.
+//! The entry point of `broker`. The code is in the library `broker`.
 
 fn main() -> std::process::ExitCode {
     chassis::run(&broker::BROKER)
