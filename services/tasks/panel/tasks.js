@@ -1,5 +1,5 @@
-// Draws what runs where on a time line, with the queue and the throughput. A click on a task shows its
-// output while it runs, and buttons to cancel it or to run it again.
+// Draws the attempts of each worker on a timeline, with the queue and the throughput. A click on a
+// task shows its live output, and buttons to cancel or retry it.
 
 import { Keyed, element, field, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { clock, count, some } from "/page/format.js";
@@ -10,15 +10,15 @@ import { clamp, list, number, record, text } from "/page/values.js";
 const LENGTH_MS = 60_000;
 /** How often the bars move. */
 const STEP_MS = 500;
-/** The most characters of output that the page keeps. */
+/** The maximum number of characters of output that the page keeps. */
 const OUTPUT_LIMIT = 100_000;
 const COLOURS = { running: "var(--accent)", ended: "var(--good)", failed: "var(--bad)" };
 
-const runsOf = (view) => [...list(view.history), ...list(view.running)].map(record);
+const attemptsOf = (view) => [...list(view.history), ...list(view.running)].map(record);
 
-function moveBar(bar, { each, box }) {
-  const state = each.ended === null ? "running" : each.exit_code === 0 ? "ended" : "failed";
-  const name = `task ${number(each.task)}, attempt ${number(each.attempt)}: ${state}`;
+function moveBar(bar, { attempt, box }) {
+  const state = attempt.ended === null ? "running" : attempt.exit_code === 0 ? "ended" : "failed";
+  const name = `task ${number(attempt.task)}, attempt ${number(attempt.attempt)}: ${state}`;
   set(bar, { ...box, fill: COLOURS[state], "aria-label": name });
   setText(bar.firstChild, name);
 }
@@ -54,7 +54,7 @@ export class Drawing {
         element(
           "div.row",
           button("Cancel", () => this.act("cancel")),
-          button("Run again", () => this.act("retry")),
+          button("Retry", () => this.act("retry")),
         ),
       ),
       this.output,
@@ -75,7 +75,7 @@ export class Drawing {
       ),
     );
     this.rates = [];
-    /** What stops the command that an element shows. */
+    /** The AbortController of the command whose output each element shows. */
     this.running = new Map();
     refresh();
   }
@@ -95,7 +95,7 @@ export class Drawing {
   /** The queue, and the tasks per second over the last five seconds. */
   count(views, now) {
     const masters = views.map(([, view]) => view).filter((view) => view.queue !== undefined);
-    if (masters.length === 0) return setText(this.numbers, "No master is seen.");
+    if (masters.length === 0) return setText(this.numbers, "No master is reachable.");
     const ended = masters.reduce((sum, view) => sum + number(view.ended), 0);
     const last = this.rates.at(-1);
     if (last && (now < last.now || ended < last.ended)) this.rates = [];
@@ -105,13 +105,13 @@ export class Drawing {
     const rate = ((ended - first.ended) * 1000) / Math.max(1000, now - first.now);
     // All masters see the same queue.
     const queue = record(masters[0].queue);
-    const problem = masters.map((view) => text(view.problem)).find(Boolean);
+    const error = masters.map((view) => text(view.database_error)).find(Boolean);
     const parts = [
       `${some(queue.ready, "task")} ready`,
-      `${count(queue.waiting)} waiting for their time or for others`,
+      `${count(queue.waiting)} waiting for their start time or other tasks`,
       `${count(queue.running)} running`,
-      `${count(Math.round(rate * 10) / 10)} ended per second`,
-      problem,
+      `${count(Math.round(rate * 10) / 10)} finished per second`,
+      error,
     ];
     setText(this.numbers, parts.filter(Boolean).join(" · "));
   }
@@ -120,11 +120,11 @@ export class Drawing {
     const [size, width] = [unit(), Math.max(300, widthOf(this.picture.parentNode))];
     const [left, row] = [size * 7, size * 0.9];
     const x = (time) => left + clamp((time - now + LENGTH_MS) / LENGTH_MS, 0, 1) * (width - left);
-    const label = (at, y, words, anchor) =>
+    const label = (at, y, content, anchor) =>
       svg(
         "text",
         { x: at, y, fill: "var(--soft)", "font-size": size * 0.8, "text-anchor": anchor },
-        words,
+        content,
       );
     const [children, bars] = [[], []];
     let y = size;
@@ -133,17 +133,17 @@ export class Drawing {
       // A bar takes the first row that is free.
       const free = Array.from({ length: slots }, () => 0);
       children.push(label(0, y + row, node.name));
-      for (const each of runsOf(view)) {
-        const end = each.ended ?? now;
+      for (const attempt of attemptsOf(view)) {
+        const end = attempt.ended ?? now;
         if (end < now - LENGTH_MS) continue;
         const at = Math.max(
           0,
-          free.findIndex((until) => until <= each.started),
+          free.findIndex((until) => until <= attempt.started),
         );
         free[at] = end;
-        const [from, height] = [x(each.started), row - 2];
+        const [from, height] = [x(attempt.started), row - 2];
         const box = { x: from, y: y + at * row, width: Math.max(3, x(end) - from), height };
-        bars.push([`${each.task}/${each.attempt}`, { each, box }]);
+        bars.push([`${attempt.task}/${attempt.attempt}`, { attempt, box }]);
       }
       y += slots * row + size * 0.6;
       children.push(svg("path", { d: `M0 ${y}H${width}`, stroke: "var(--line)" }));
@@ -158,8 +158,8 @@ export class Drawing {
     this.bars.show(bars);
   }
 
-  bar({ each }) {
-    const choose = () => this.choose(number(each.task));
+  bar({ attempt }) {
+    const choose = () => this.choose(number(attempt.task));
     return svg(
       "rect",
       {
@@ -182,9 +182,9 @@ export class Drawing {
     this.show(this.output, ["output", "--follow", this.task]);
   }
 
-  async act(word) {
+  async act(action) {
     try {
-      await run("tasks", [word, this.task]);
+      await run("tasks", [action, this.task]);
       this.choose(this.task);
     } catch (error) {
       setText(this.output, error.message);
@@ -192,21 +192,21 @@ export class Drawing {
   }
 
   /** Shows what a command prints. */
-  async show(where, words) {
-    this.running.get(where)?.abort();
+  async show(target, args) {
+    this.running.get(target)?.abort();
     const running = new AbortController();
-    this.running.set(where, running);
+    this.running.set(target, running);
     const { signal } = running;
-    setText(where, "");
+    setText(target, "");
     const onOutput = (line) => {
       if (signal.aborted || line.text === undefined) return;
-      setText(where, (where.textContent + text(line.text)).slice(-OUTPUT_LIMIT));
-      where.scrollTop = where.scrollHeight;
+      setText(target, (target.textContent + text(line.text)).slice(-OUTPUT_LIMIT));
+      target.scrollTop = target.scrollHeight;
     };
     try {
-      await run("tasks", words, { onOutput, signal });
+      await run("tasks", args, { onOutput, signal });
     } catch (error) {
-      if (!signal.aborted) setText(where, error.message);
+      if (!signal.aborted) setText(target, error.message);
     }
   }
 

@@ -1,6 +1,5 @@
-//! Who may use a master: it runs commands for everyone who reaches it.
-//!
-//! A token that is set always counts. Without one, a master listens on loopback only.
+//! Access control. A master runs commands for every client, so it needs a bearer token unless it
+//! listens on loopback only. A token that is set is always required.
 
 use std::fs;
 use std::io::{ErrorKind, Write as _};
@@ -9,9 +8,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::Environment;
+use subtle::ConstantTimeEq as _;
 use tempfile::NamedTempFile;
 
-/// The port that the course's worker connects to.
+/// The port that the worker of the course document connects to (`docs/origin.md`).
 const LEGACY_PORT: &str = ":50051";
 
 /// Where a process finds the token.
@@ -74,7 +74,7 @@ fn generate(file: &Path) -> std::io::Result<()> {
     }
 }
 
-/// The token that clients and workers must show.
+/// The token that clients and workers must send.
 #[derive(Debug)]
 pub(crate) struct Access(Option<String>);
 
@@ -95,13 +95,14 @@ impl Access {
         let Some(token) = &self.0 else { return Ok(()) };
         let given = header.and_then(|header| header.strip_prefix("Bearer "));
         let given = given.ok_or(
-            "this master wants the header `Authorization: Bearer TOKEN`; `ensemble` takes the \
+            "this master requires the header `Authorization: Bearer TOKEN`; `ensemble` takes the \
              token from TASKS_TOKEN, and containers keep it in /secrets/token",
         )?;
-        // In constant time, so that the answer does not tell how much of a guess is right.
-        let differs = given.len() != token.len()
-            || given.bytes().zip(token.bytes()).fold(0, |all, (a, b)| all | (a ^ b)) != 0;
-        if differs { Err("this is not the token of this master: see TASKS_TOKEN") } else { Ok(()) }
+        // Compares in constant time, so that timing does not reveal how much of a guess is correct.
+        match given.as_bytes().ct_eq(token.as_bytes()).into() {
+            true => Ok(()),
+            false => Err("this is not the token of this master: see TASKS_TOKEN"),
+        }
     }
 
     /// Whether there is a token.
@@ -110,7 +111,7 @@ impl Access {
     }
 }
 
-/// The warning for a master that demands neither a token nor a certificate.
+/// Returns the warning for a master that requires neither a token nor a certificate.
 pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
     let has_token = settings.get("TASKS_TOKEN").or(settings.get("TASKS_TOKEN_FILE")).is_some();
     let has_tls = settings.get("ENSEMBLE_TLS_DIR").is_some()
@@ -120,14 +121,14 @@ pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
     )
 }
 
-/// What `ensemble up` says when it has started a role with these settings.
+/// Returns the messages that `ensemble up` prints after it has started a role with these settings.
 pub fn notifications(role: &str, settings: &Environment) -> Vec<&'static str> {
     if role != "task-master" {
         return Vec::new();
     }
     let has_moved = settings.get("TASKS_ADDRESS").is_some_and(|it| !it.ends_with(LEGACY_PORT));
     let hint = has_moved.then_some(
-        "The course's Go worker connects to port 50051, which `ensemble role task-master` serves \
+        "A legacy Go worker connects to port 50051, which `ensemble role task-master` serves \
          after `ensemble down`",
     );
     warning(settings).into_iter().chain(hint).collect()
@@ -138,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_counts_everywhere_and_is_required_beyond_loopback() {
+    fn token_is_always_checked_and_is_required_beyond_loopback() {
         let access = |token: Option<&str>, address: &str| {
             Access::new(token.map(str::to_owned), &[address.parse().unwrap()])
         };
@@ -156,8 +157,8 @@ mod tests {
 
     #[test]
     fn token_file_is_generated_once_and_never_means_no_token() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("token");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("token");
         let source = TokenSource::File(file.clone());
         source.read().unwrap_err();
         let token = source.read_or_generate().unwrap().unwrap();

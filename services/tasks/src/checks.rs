@@ -7,12 +7,12 @@ use command::checks::{
 };
 use serde_json::Value;
 
-/// Tasks that are remembered; the oldest are forgotten.
+/// The maximum number of tracked tasks; the oldest are dropped.
 const TASKS_LIMIT: usize = 4_096;
-/// The most running tasks of a worker.
+/// The maximum number of running tasks of a worker.
 const RUNNING_LIMIT: usize = 4_096;
 /// A view may be this old when it arrives.
-const AGE_MS: u64 = 2_000;
+const MAX_VIEW_AGE_MS: u64 = 2_000;
 
 /// The checks of all guarantees.
 pub(crate) fn all() -> Box<dyn Checks> {
@@ -32,40 +32,52 @@ impl Default for TaskChecks {
 fn within_slots(view: &Value) -> Option<Result<(), String>> {
     let slots = field(view, "slots")?;
     let running = running(view)?.len() as u64;
-    let wrong = || format!("{running} tasks in {slots} slots");
-    Some(if running <= slots { Ok(()) } else { Err(wrong()) })
+    let violation = || format!("{running} tasks in {slots} slots");
+    Some(if running <= slots { Ok(()) } else { Err(violation()) })
 }
 
-/// The running tasks of a worker, with their attempts.
+/// Returns the running tasks of a worker, each with its attempt.
 fn running(view: &Value) -> Option<Vec<(u64, u64)>> {
-    let run = |run: &Value| Some((field(run, "task")?, field(run, "attempt")?));
-    list(view.get("running")?, RUNNING_LIMIT, run)
+    let id = |it: &Value| Some((field(it, "task")?, field(it, "attempt")?));
+    list(view.get("running")?, RUNNING_LIMIT, id)
+}
+
+/// The newest attempt of a task that any worker has reported.
+#[derive(Debug)]
+struct NewestAttempt {
+    number: u64,
+    worker: String,
+    first_seen_ms: u64,
 }
 
 #[derive(Debug)]
 struct TaskChecks {
     views: ViewChecks,
     overlap: Verdict,
-    /// The newest attempt of each task, the worker that ran it, and when that was first seen.
-    newest: BTreeMap<u64, (u64, String, u64)>,
+    /// By the id of the task.
+    newest: BTreeMap<u64, NewestAttempt>,
 }
 
 impl Checks for TaskChecks {
     fn observe(&mut self, time: Time, node: &Observation, changes: Changes, others: &Processes) {
         self.views.observe(time, node, changes, others);
-        // Workers show something new with each heartbeat.
+        // The view of a worker changes with each heartbeat.
         let Some(view) = node.view.filter(|_| changes.view) else { return };
         for (task, attempt) in running(view).unwrap_or_default() {
-            let newest = self.newest.entry(task);
-            let newest = newest.or_insert_with(|| (attempt, node.name.to_owned(), time.steady));
-            if newest.0 < attempt {
-                *newest = (attempt, node.name.to_owned(), time.steady);
+            let current = || NewestAttempt {
+                number: attempt,
+                worker: node.name.to_owned(),
+                first_seen_ms: time.steady,
+            };
+            let newest = self.newest.entry(task).or_insert_with(current);
+            if newest.number < attempt {
+                *newest = current();
             }
-            let (other, worker, since) = newest;
-            let overlaps = attempt < *other && *since + AGE_MS < time.steady;
+            let NewestAttempt { number: other, worker, first_seen_ms } = newest;
+            let overlaps = attempt < *other && *first_seen_ms + MAX_VIEW_AGE_MS < time.steady;
             let evidence = overlaps.then(|| {
                 let here = format!("attempt {attempt} on {}", node.name);
-                format!("task {task}: {here}, while {worker} has begun attempt {other}")
+                format!("task {task}: {here}, while {worker} has started attempt {other}")
             });
             self.overlap.judge(time.at, evidence);
         }
@@ -102,12 +114,12 @@ mod tests {
         stage.see(&old);
         stage.pass(20_000);
         stage.see(&new);
-        // The last view of a frozen worker proves nothing.
+        // The last view of a frozen worker is stale, so it is no violation.
         stage.pass(10_000);
         stage.assert_passed("tasks/no-overlap");
         old.view = Some(view(2, 1));
         stage.see(&old);
-        stage.assert_failed("tasks/no-overlap", &["task 7", "attempt 1 on a", "b has begun"]);
+        stage.assert_failed("tasks/no-overlap", &["task 7", "attempt 1 on a", "b has started"]);
     }
 
     #[test]

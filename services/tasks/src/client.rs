@@ -1,8 +1,8 @@
-//! The typed client. Submissions carry a key, so all requests are safe to repeat, and the client
-//! goes on to the next master when one fails.
+//! The typed client. Submissions carry an idempotency key, so the client can retry every request on
+//! the next master when one fails.
 
-pub(crate) mod legacy;
-pub(crate) mod link;
+pub(crate) mod compat;
+pub(crate) mod master_connection;
 pub(crate) mod wire;
 
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::schedule::Schedule;
 use crate::task::{Chunk, Details, Event, Filter, SPEC_LIMIT, Spec, Task, Worker};
 
-/// The most bytes of a message: a page of long tasks.
+/// The maximum size of a message: a page of large tasks.
 const MESSAGE_LIMIT: usize = 64 * SPEC_LIMIT;
 
 /// A client of the masters. Clones share the connection.
 ///
-/// A call fails if a master refuses it, or if none answers before the deadline.
+/// A call fails if a master rejects it, or if none responds before the deadline.
 #[derive(Clone, Debug)]
 pub struct Client {
     masters: AnyNode,
@@ -45,7 +45,7 @@ fn authorized<T>(mut request: Request<T>, token: Option<&str>) -> anyhow::Result
 
 fn read<T>(parsed: Parsed<T>) -> Result<T, CallError> {
     parsed.map_err(|error| {
-        CallError::Rejected(Status::internal(format!("the answer is malformed: {error}")))
+        CallError::Rejected(Status::internal(format!("the response is malformed: {error}")))
     })
 }
 
@@ -87,12 +87,12 @@ impl Client {
         A: Send,
         F: Future<Output = Result<Response<A>, Status>> + Send,
     {
-        let call = self.masters.call(|channel, left| {
-            let request = authorized(request(message.clone(), left), self.token.as_deref());
+        let call = self.masters.call(|channel, timeout| {
+            let request = authorized(request(message.clone(), timeout), self.token.as_deref());
             let client = TaskServiceClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
             send(client, request.expect("the token was checked"))
         });
-        call.await.map_err(legacy::explain)
+        call.await.map_err(compat::explain)
     }
 
     /// Submits a task, and returns its id.
@@ -104,12 +104,13 @@ impl Client {
         Ok(call!(self.submit(pb::SubmitRequest { spec }))?.id)
     }
 
-    /// A task with its earlier attempts and its parts.
+    /// Returns a task with its earlier attempts and its subtasks.
     pub async fn show(&self, id: i64) -> Result<Details, CallError> {
         read(wire::read_details(call!(self.get(pb::GetRequest { id }))?))
     }
 
-    /// Tasks, the newest first.
+    /// Returns up to `limit` tasks, the newest first. `before` is 0, or the smallest id of the
+    /// previous page.
     pub async fn list(
         &self,
         filter: Filter,
@@ -121,11 +122,18 @@ impl Client {
         read(tasks.into_iter().map(wire::read_task).collect())
     }
 
-    /// Follows the output of a task until it ends, or with `stop` reads what is there. `attempt` is
-    /// 0 for the latest attempt and those that follow.
-    pub fn follow(&self, id: i64, attempt: u32, stop: bool) -> Following {
-        let request = pb::FollowRequest { id, attempt, stop };
-        Following { client: self.clone(), request, events: None, attempt, received: 0, seen: 0 }
+    /// Follows the output of a task until it finishes, or with `no_wait` reads the existing output.
+    /// `attempt` is 0 for the latest attempt and those that follow.
+    pub fn follow(&self, id: i64, attempt: u32, no_wait: bool) -> OutputStream {
+        let request = pb::FollowRequest { id, attempt, no_wait };
+        OutputStream {
+            client: self.clone(),
+            request,
+            events: None,
+            attempt,
+            returned_chunks: 0,
+            received_chunks: 0,
+        }
     }
 
     /// Cancels tasks. Returns their number.
@@ -134,31 +142,31 @@ impl Client {
         Ok(call!(self.cancel(pb::CancelRequest { filter }))?.count)
     }
 
-    /// Queues ended tasks again. Returns their number.
+    /// Requeues finished tasks. Returns their number.
     pub async fn retry(&self, filter: Filter) -> Result<u64, CallError> {
         let filter = Some(wire::write_filter(filter));
         Ok(call!(self.retry(pb::RetryRequest { filter }))?.count)
     }
 
-    /// The workers, by name.
+    /// Returns the workers, sorted by name.
     pub async fn workers(&self) -> Result<Vec<Worker>, CallError> {
         let workers = call!(self.list_workers(pb::ListWorkersRequest {}))?.workers;
         Ok(workers.into_iter().map(wire::read_worker).collect())
     }
 
-    /// Gives a worker no more tasks, or gives it tasks again.
+    /// Stops or resumes assigning tasks to a worker.
     pub async fn drain(&self, name: &str, resume: bool) -> Result<(), CallError> {
         let message = pb::DrainWorkerRequest { name: name.to_owned(), resume };
         call!(self.drain_worker(message)).map(|_| ())
     }
 
-    /// The schedules, by name.
+    /// Returns the schedules, sorted by name.
     pub async fn schedules(&self) -> Result<Vec<Schedule>, CallError> {
         let schedules = call!(self.list_schedules(pb::ListSchedulesRequest {}))?.schedules;
         read(schedules.into_iter().map(wire::read_schedule).collect())
     }
 
-    /// Adds a schedule, or replaces the one of the same name. Returns it with its next time.
+    /// Adds a schedule, or replaces the one of the same name. Returns it with `next_at`.
     pub async fn put_schedule(&self, schedule: Schedule) -> Result<Schedule, CallError> {
         let schedule = Some(wire::write_schedule(schedule));
         let put = call!(self.put_schedule(pb::PutScheduleRequest { schedule }))?.schedule;
@@ -172,23 +180,23 @@ impl Client {
     }
 }
 
-/// The output of a task. When the master fails, this goes on with another one and skips what it has
-/// already returned.
+/// The output of a task. When the master fails, the stream resumes on another one and skips the
+/// chunks that it has already returned.
 #[derive(Debug)]
-pub struct Following {
+pub struct OutputStream {
     client: Client,
     request: pb::FollowRequest,
     events: Option<Streaming<pb::FollowResponse>>,
-    /// The attempt whose output comes now.
+    /// The attempt whose output is being streamed.
     attempt: u32,
-    /// Pieces of its output that were returned.
-    received: usize,
-    /// Pieces of its output that came on this connection.
-    seen: usize,
+    /// The number of its chunks that were returned.
+    returned_chunks: usize,
+    /// The number of its chunks that arrived on this connection.
+    received_chunks: usize,
 }
 
-impl Following {
-    /// The next event, or `None` at the end.
+impl OutputStream {
+    /// Returns the next event, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Event>, CallError> {
         loop {
             let events = match &mut self.events {
@@ -201,7 +209,7 @@ impl Following {
                         client = client.max_decoding_message_size(MESSAGE_LIMIT);
                         async move { client.follow(request.expect("the token was checked")).await }
                     });
-                    self.seen = 0;
+                    self.received_chunks = 0;
                     self.events.insert(call.await?)
                 }
             };
@@ -210,14 +218,15 @@ impl Following {
                 Some(Ok(pb::FollowResponse { task: Some(task), .. })) => {
                     let task = read(wire::read_task(task))?;
                     if self.request.attempt == 0 && task.attempt != self.attempt {
-                        (self.attempt, self.received, self.seen) = (task.attempt, 0, 0);
+                        (self.attempt, self.returned_chunks, self.received_chunks) =
+                            (task.attempt, 0, 0);
                     }
                     return Ok(Some(Event::Task(Box::new(task))));
                 }
                 Some(Ok(pb::FollowResponse { data, error, task: None })) => {
-                    self.seen += 1;
-                    if self.seen > self.received {
-                        self.received = self.seen;
+                    self.received_chunks += 1;
+                    if self.received_chunks > self.returned_chunks {
+                        self.returned_chunks = self.received_chunks;
                         let chunk = Chunk { data: data.into(), is_error: error };
                         return Ok(Some(Event::Output(chunk)));
                     }

@@ -1,4 +1,4 @@
-//! `ensemble tasks …`, in the terminal, the shell and the console.
+//! The commands `ensemble tasks …`. The terminal, the shell and the console share them.
 
 mod options;
 mod run;
@@ -42,7 +42,7 @@ enum Tasks {
         /// Only tasks with a smaller id: the next page
         #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
         before: i64,
-        /// The most tasks to list
+        /// The maximum number of tasks to list
         #[arg(long, value_name = "NUMBER", default_value_t = 20)]
         limit: u32,
     },
@@ -55,7 +55,7 @@ enum Tasks {
     Output {
         /// The id of the task
         id: i64,
-        /// Go on until the task has ended
+        /// Keep printing until the task has finished
         #[arg(long, short)]
         follow: bool,
         /// Only this attempt
@@ -66,16 +66,16 @@ enum Tasks {
     Cancel(FilterOptions),
     /// Run failed and cancelled tasks again
     Retry(FilterOptions),
-    /// Make tasks at certain times
+    /// Create tasks at the times of a cron expression
     #[command(subcommand)]
     Schedule(Schedule),
     /// List the workers
     Workers,
-    /// Give a worker no more tasks
+    /// Stop assigning tasks to a worker
     Drain {
         /// The name of the worker
         worker: String,
-        /// Give it tasks again
+        /// Resume assigning tasks to it
         #[arg(long)]
         resume: bool,
     },
@@ -86,14 +86,14 @@ enum Tasks {
 enum Schedule {
     /// Add a schedule, or replace the one of the same name
     Add {
-        /// Its name
+        /// The name of the schedule
         name: String,
         /// When: minute, hour, day, month and weekday, such as `0 3 * * MON-FRI`
         cron: String,
         /// The time zone, such as Europe/Berlin [default: UTC]
         #[arg(long, value_name = "ZONE", default_value = "", hide_default_value = true)]
         time_zone: String,
-        /// What happens when the last task has not ended
+        /// The policy if the previous task has not finished
         #[arg(long, value_enum, default_value_t = Overlap::Skip)]
         overlap: Overlap,
         #[command(flatten)]
@@ -103,17 +103,17 @@ enum Schedule {
     List,
     /// Remove a schedule; its tasks stay
     Remove {
-        /// Its name
+        /// The name of the schedule
         name: String,
     },
-    /// Make no tasks for now
+    /// Stop creating tasks
     Pause {
-        /// Its name
+        /// The name of the schedule
         name: String,
     },
-    /// Make tasks again
+    /// Resume creating tasks
     Resume {
-        /// Its name
+        /// The name of the schedule
         name: String,
     },
 }
@@ -153,7 +153,7 @@ impl Run for Tasks {
             }
             Self::Output { id, follow, attempt } => {
                 if follow {
-                    // Fails soon if there is no master at all.
+                    // Fails quickly if no master is reachable.
                     client.show(id).await?;
                 }
                 run::print(&client, id, attempt, follow, session).await?;
@@ -164,7 +164,7 @@ impl Run for Tasks {
             }
             Self::Retry(filter) => {
                 let count = client.retry(filter.read()?).await?;
-                session.answer(format!("{count} queued again"), json!({ "count": count })).await;
+                session.answer(format!("{count} requeued"), json!({ "count": count })).await;
             }
             Self::Schedule(schedule) => schedules::run(schedule, &client, session).await?,
             Self::Workers => {

@@ -9,8 +9,9 @@ use chassis::platform::OpenOptionsExt as _;
 use sqlx::any::{AnyConnectOptions, AnyPoolOptions, install_default_drivers};
 use sqlx::{AnyConnection, AnyPool, AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 
-/// What each version adds to the one before. `{id}` and `{bytes}` are types whose names differ.
-/// `{json_each}` makes a function that SQLite has: a statement for many rows gets them as JSON.
+/// The statements of each schema version. `{id}` and `{bytes}` are types whose names differ between
+/// the databases. `{json_each}` defines in PostgreSQL a function that SQLite has built in: a
+/// statement for many rows gets them as JSON.
 ///
 /// `state` is 0 (queued, but not yet due or waiting for other tasks), 1 (queued and ready),
 /// 2 (running), 3 (succeeded), 4 (failed) or 5 (cancelled). A statement must contain the number
@@ -113,7 +114,7 @@ CREATE FUNCTION json_each(list TEXT) RETURNS TABLE (value JSON) LANGUAGE SQL IMM
 AS 'SELECT * FROM json_array_elements(list::json)';
 ";
 
-/// Another master may be about to end.
+/// The master that holds the lock may be about to exit.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A database that runs in another process may start later than the master.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -128,18 +129,17 @@ pub(crate) struct Database {
     pub(crate) reader: AnyPool,
     /// Whether other masters may use it too.
     pub(crate) is_shared: bool,
-    /// Keeps other masters away from a database in a file.
+    /// Locks other masters out of an SQLite database.
     _lock: Option<File>,
 }
 
 impl Database {
-    /// Opens `postgres://…` or the file at a path, creates it if necessary, and brings it up to
-    /// date.
+    /// Opens `postgres://…` or the file at a path, creates it if necessary, and migrates it.
     pub(crate) async fn open(location: &str) -> anyhow::Result<Self> {
         Self::open_version(location, MIGRATIONS.len()).await
     }
 
-    /// Opens it like a program that knows only so many migrations.
+    /// Opens the database like an older program, which has only the first `known` migrations.
     pub(crate) async fn open_version(location: &str, known: usize) -> anyhow::Result<Self> {
         install_default_drivers();
         let is_shared = location.starts_with("postgres:") || location.starts_with("postgresql:");
@@ -171,7 +171,7 @@ impl Database {
         Ok(database)
     }
 
-    /// A connection for changes.
+    /// Opens a connection for writing.
     pub(crate) async fn connect(&self) -> sqlx::Result<AnyConnection> {
         let connecting = async {
             let mut connection = AnyConnection::connect_with(&self.options).await?;
@@ -188,10 +188,11 @@ impl Database {
     }
 }
 
-/// Locks the file beside the database, and creates its folder and the database.
+/// Locks the file beside the database, and creates its directory and the database.
 async fn lock_file(path: &Path) -> anyhow::Result<File> {
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory)
+            .with_context(|| format!("creating {}", directory.display()))?;
     }
     // Commands and output may contain secrets. SQLite gives its other files the same mode.
     let open = |path: &Path| {
@@ -250,11 +251,11 @@ async fn migrate(
         let migration = migration.replace("{id}", id).replace("{bytes}", bytes);
         let migration = migration.replace("{json_each}", json_each);
         let migrated = sqlx::raw_sql(AssertSqlSafe(migration)).execute(&mut *transaction).await;
-        migrated.context("bringing its tables up to date")?;
+        migrated.context("migrating its tables")?;
     }
     let update = sqlx::query("UPDATE version SET number = $1").bind(known as i64);
     update.execute(&mut *transaction).await?;
-    transaction.commit().await.context("bringing its tables up to date")
+    transaction.commit().await.context("migrating its tables")
 }
 
 #[cfg(test)]
@@ -262,9 +263,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn database_of_a_newer_version_or_another_kind_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a folder/tasks#1.db");
+    async fn database_of_a_newer_version_or_another_kind_is_rejected() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a directory/tasks#1.db");
         let path = path.to_str().unwrap();
         let database = Database::open(path).await.unwrap();
         let newer = "UPDATE version SET number = 99";

@@ -2,20 +2,21 @@
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `task.rs`, `schedule.rs` | what clients see: tasks, workers, filters and schedules |
-//! | `database.rs` | opens SQLite or PostgreSQL, and brings the tables up to date |
+//! | `task.rs`, `schedule.rs` | the public types: tasks, workers, filters and schedules |
+//! | `database.rs` | opens SQLite or PostgreSQL, and migrates the schema |
 //! | `queue.rs` | every change of the database, as functions of a transaction |
-//! | `master.rs` | writes the changes of many callers in one transaction, and gives out work |
-//! | `worker.rs` | runs commands, and reports until a master has written it down |
-//! | `service.rs`, `rest.rs`, `access.rs` | the interfaces of a master, and who may use them |
+//! | `master.rs` | commits many requests in one transaction (group commit), and assigns tasks |
+//! | `worker.rs` | runs commands, and resends its reports until a master acknowledges them |
+//! | `service.rs`, `rest.rs`, `access.rs` | the interfaces of a master, and access control |
 //! | `client.rs` | the typed client, and a worker's connection |
 //! | `role.rs` | the processes `task-master` and `task-worker`, and their settings |
 //! | `commands.rs`, `checks.rs` | `ensemble tasks …`, and the guarantees |
-//! | `workload.rs` | what `ensemble test tasks` does, and the rules that it can break |
+//! | `workload.rs` | the fault test `ensemble test tasks`, and its injected bugs |
 //!
-//! A command runs under a shim, which ends it with everything that it has started when its
-//! worker dies, freezes or loses its lease: see [`chassis::platform::shim`]. So a task may
-//! run again without running twice at the same time.
+//! A worker holds its tasks under a lease (Gray and Cheriton, *Leases*, 1989). A command runs under
+//! a shim, which kills it and all of its descendants when the worker dies, freezes or loses its
+//! lease: see [`chassis::platform::shim`]. So a task may run again without running twice at the
+//! same time.
 
 mod access;
 mod checks;

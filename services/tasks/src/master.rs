@@ -1,13 +1,13 @@
-//! The heart of a master: one task that makes all changes of the database, and gives out work.
+//! The core of a master: a single writer that makes all changes of the database, and assigns tasks
+//! to workers.
 //!
-//! The master keeps no state that matters: after a crash the next one reads everything from the
-//! database, and workers connect again. Requests that arrive while a transaction is being written
-//! share the next one, so that a busy master writes large transactions and an idle one answers at
-//! once.
+//! All durable state is in the database: after a crash the next master reads it, and workers
+//! reconnect. Requests that arrive while a transaction is being written share the next one (group
+//! commit), so that a busy master writes large transactions and an idle one responds at once.
 
 mod dispatch;
-mod following;
 mod leases;
+mod output;
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -20,71 +20,71 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
-use self::dispatch::{Assignments, Session, Sessions};
-use self::following::Followers;
+use self::dispatch::{Assignments, Session, Sessions, WorkerView};
 use self::leases::Leases;
+use self::output::Subscribers;
 use crate::database::Database;
 use crate::queue::{
-    Counts, Effect, Error, Heartbeat, NewTask, Reader, Result, Standing, Transaction,
+    Counts, Effect, Error, Heartbeat, NewTask, Reader, Reconciliation, Result, Transaction,
 };
-use crate::task::{Run, Spec, now_ms};
+use crate::task::{AttemptId, Spec, now_ms};
 
-/// Requests that wait for a transaction; more wait to be accepted.
+/// The capacity of the queue of requests. Senders wait when it is full.
 const QUEUE_LIMIT: usize = 4_096;
-/// The most requests of one transaction.
+/// The maximum number of requests in one transaction.
 const BATCH_LIMIT: usize = 512;
-/// With more requests than this, half of them wait for the next transaction. Some clients then send
-/// requests while those of others are written. Otherwise all would take turns with the disk.
+/// Above this many requests, half of them wait for the next transaction. Some clients then send
+/// requests while those of others are written, instead of all waiting for the disk together.
 const SPLIT_LIMIT: usize = 16;
-/// How often the master looks for tasks that have become due. Also how soon it finds what another
-/// master has changed.
+/// The interval for polling due tasks, and the changes of other masters.
 const TICK: Duration = Duration::from_millis(200);
-/// How often leases and counts are looked at, in ticks.
+/// The interval for checking leases and counting tasks, in ticks.
 const SLOW_TICK: u64 = 5;
-/// A request fails if the database has not answered after this time.
+/// A request fails if the database has not responded after this time.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// A message for a worker. All of them take the same way, so that they arrive in order.
+/// A message for a worker. All messages share one channel, so that they arrive in order.
 #[derive(Debug)]
-pub(crate) enum Order {
-    Run(Vec<(Run, Spec)>),
-    Stop(Run),
-    /// Answers the heartbeat of this number. `None`: the lease has ended.
-    Renewed(u64, Option<Standing>),
+pub(crate) enum WorkerMessage {
+    Assign(Vec<(AttemptId, Spec)>),
+    Stop(AttemptId),
+    /// Responds to the heartbeat of this number. `None` if the lease has expired.
+    Renewed(u64, Option<Reconciliation>),
     /// All reports up to this number are in the database.
     Acknowledged(u64),
-    /// Ends the connection with a gRPC status code and the reason.
-    Refuse(i32, String),
+    /// Closes the connection with an error.
+    Close(tonic::Status),
 }
 
-/// The way to a worker.
-pub(crate) type Outbox = mpsc::Sender<Order>;
+/// The channel to a worker.
+pub(crate) type Outbox = mpsc::Sender<WorkerMessage>;
 
 type BoxFuture<'t, T> = Pin<Box<dyn Future<Output = T> + Send + 't>>;
-/// A change, which may have to be made twice.
+/// A change of the database. It is applied again if its transaction fails.
 pub(crate) type Change<I, T> =
     for<'t, 'c> fn(&'t mut Transaction<'c>, &'t I) -> BoxFuture<'t, Result<T>>;
 
-/// A request that changes the database.
-trait Work: Send {
+/// A [`PendingChange`] with its types erased.
+trait AnyChange: Send {
     fn apply<'t>(&'t mut self, txn: &'t mut Transaction<'_>) -> BoxFuture<'t, Result<()>>;
-    /// Answers the caller after the transaction was written, or could not be.
-    fn answer(self: Box<Self>, written: Result<()>);
+    /// Responds to the caller after the transaction has committed or failed.
+    fn respond(self: Box<Self>, written: Result<()>);
 }
 
-struct Pending<I, T> {
+/// A change, and the caller that waits for its outcome.
+struct PendingChange<I, T> {
     input: I,
     change: Change<I, T>,
     outcome: Option<Result<T>>,
     caller: oneshot::Sender<Result<T>>,
 }
 
-impl<I: Send + Sync, T: Send> Work for Pending<I, T> {
+impl<I: Send + Sync, T: Send> AnyChange for PendingChange<I, T> {
     fn apply<'t>(&'t mut self, txn: &'t mut Transaction<'_>) -> BoxFuture<'t, Result<()>> {
         Box::pin(async move {
             match (self.change)(txn, &self.input).await {
                 Err(Error::Database(reason)) => Err(Error::Database(reason)),
-                // A rejected request does not concern the others of the transaction.
+                // A rejected request does not abort the transaction.
                 outcome => {
                     self.outcome = Some(outcome);
                     Ok(())
@@ -93,44 +93,44 @@ impl<I: Send + Sync, T: Send> Work for Pending<I, T> {
         })
     }
 
-    fn answer(self: Box<Self>, written: Result<()>) {
+    fn respond(self: Box<Self>, written: Result<()>) {
         let Self { outcome, caller, .. } = *self;
-        // The caller may have given up.
+        // The caller may have timed out.
         let _ = caller.send(written.and_then(|()| outcome.expect("the change was made")));
     }
 }
 
 enum Job {
-    /// A task without anything beside its row. Many of them are added by one statement.
+    /// A task without a key, labels or dependencies. One statement inserts many of these.
     Submit(Box<NewTask>, oneshot::Sender<Result<i64>>),
-    Change(Box<dyn Work>),
+    Change(Box<dyn AnyChange>),
     /// A worker has connected.
     Attach(String, Session),
     /// The connection of this number has ended.
     Detach(String, u64),
 }
 
-/// What observers see of a master.
+/// The state that a master reports to the console, the metrics and the checks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct View {
-    /// Attempts that workers connected here have ended since the start.
+    /// Attempts that ended on the workers of this master since the start.
     ended: u64,
-    /// Tasks in the database that have not ended.
+    /// Unfinished tasks in the database.
     queue: Counts,
-    /// The workers that are connected here: name, slots and tasks.
-    workers: Vec<(String, usize, usize)>,
-    /// Why the database does not work, if it does not.
-    problem: Option<String>,
+    /// The workers that are connected to this master.
+    workers: Vec<WorkerView>,
+    /// The error of the last transaction, if it failed.
+    database_error: Option<String>,
 }
 
-/// A master. Clones are the same.
+/// A handle to a master. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Master(Arc<Shared>);
 
 struct Shared {
     jobs: mpsc::Sender<Job>,
     reader: Reader,
-    followers: Followers,
+    subscribers: Subscribers,
     view: Mutex<View>,
     /// Whether the last transaction has succeeded.
     ready: watch::Sender<bool>,
@@ -138,7 +138,16 @@ struct Shared {
     lease: Duration,
 }
 
-/// The task behind a [`Master`].
+/// The results of a committed transaction.
+struct Committed {
+    sessions: Sessions,
+    assignments: Assignments,
+    effects: Vec<Effect>,
+    /// The id of each [`Job::Submit`], in order.
+    ids: Vec<i64>,
+}
+
+/// The async task that writes for a [`Master`].
 pub(crate) struct Writer {
     database: Database,
     connection: Option<AnyConnection>,
@@ -146,19 +155,19 @@ pub(crate) struct Writer {
     jobs: mpsc::Receiver<Job>,
     sessions: Sessions,
     leases: Leases,
-    /// How long ended tasks are kept.
+    /// How long finished tasks are kept.
     retention: Duration,
 }
 
 impl Master {
-    /// A master, and the task that does its work. Workers go on for the time `lease` without a
+    /// Creates a master and its writer. Workers keep running tasks for the time `lease` without a
     /// master.
     pub(crate) fn new(database: Database, lease: Duration, retention: Duration) -> (Self, Writer) {
         let (sender, jobs) = mpsc::channel(QUEUE_LIMIT);
         let shared = Arc::new(Shared {
             jobs: sender,
             reader: Reader(database.reader.clone()),
-            followers: Followers::default(),
+            subscribers: Subscribers::default(),
             view: Mutex::default(),
             ready: watch::Sender::new(true),
             is_shared: database.is_shared,
@@ -179,7 +188,7 @@ impl Master {
         self.0.lease
     }
 
-    /// Whether the database works.
+    /// Whether the database is available.
     pub(crate) fn readiness(&self) -> watch::Receiver<bool> {
         self.0.ready.subscribe()
     }
@@ -205,38 +214,38 @@ impl Master {
         T: Send + 'static,
     {
         let (caller, outcome) = oneshot::channel();
-        let work = Box::new(Pending { input, change, outcome: None, caller });
+        let work = Box::new(PendingChange { input, change, outcome: None, caller });
         self.call(Job::Change(work), outcome).await
     }
 
     async fn call<T>(&self, job: Job, outcome: oneshot::Receiver<Result<T>>) -> Result<T> {
         let call = async {
-            // Both fail only when the master is ending.
+            // Both fail only when the master is shutting down.
             self.0.jobs.send(job).await.ok()?;
             outcome.await.ok()
         };
         match tokio::time::timeout(DEADLINE, call).await {
             Ok(Some(outcome)) => outcome,
-            Ok(None) => Err(Error::Database("this master is ending".into())),
-            Err(_) => Err(Error::Database(format!("no answer within {DEADLINE:?}"))),
+            Ok(None) => Err(Error::Database("this master is shutting down".into())),
+            Err(_) => Err(Error::Database(format!("no response within {DEADLINE:?}"))),
         }
     }
 
-    /// Gives work to a connected worker from now on. `connection` identifies the connection.
+    /// Starts assigning tasks to a connected worker. `connection` identifies the connection.
     pub(crate) async fn attach(&self, heartbeat: &Heartbeat, outbox: Outbox, connection: u64) {
         let session = Session::new(heartbeat, outbox, connection);
-        // Fails only when the master is ending.
+        // Fails only when the master is shutting down.
         let _ = self.0.jobs.send(Job::Attach(heartbeat.session.clone(), session)).await;
     }
 
-    /// Gives no more work to a worker whose connection has ended.
+    /// Stops assigning tasks to a worker whose connection has closed.
     pub(crate) async fn detach(&self, session: String, connection: u64) {
         let _ = self.0.jobs.send(Job::Detach(session, connection)).await;
     }
 }
 
 impl Writer {
-    /// Works until it is dropped.
+    /// Runs until the future is dropped.
     pub(crate) async fn run(mut self) -> Infallible {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -244,7 +253,7 @@ impl Writer {
         let mut batch = Vec::new();
         loop {
             tokio::select! {
-                // Jobs may come without a pause.
+                // The tick goes first, because jobs may arrive continuously.
                 biased;
                 _ = ticks.tick() => {
                     count += 1;
@@ -262,32 +271,32 @@ impl Writer {
         }
     }
 
-    /// Writes the changes of all jobs, or else those of as many as possible.
+    /// Commits all jobs together. If that fails, commits them one by one.
     async fn commit(&mut self, batch: &mut Vec<Job>) {
         if batch.is_empty() {
             return;
         }
-        let mut problem = self.try_commit(batch).await.err();
-        // One job may be to blame for the failure of all.
-        let mut is_alone = batch.len() == 1;
+        let mut failure = self.try_commit(batch).await.err();
+        // A single job may have caused the failure of the batch.
+        let mut skip_retry = batch.len() == 1;
         for job in std::mem::take(batch) {
-            let mut alone = vec![job];
-            if !is_alone && let Err(error) = self.try_commit(&mut alone).await {
+            let mut single = vec![job];
+            if !skip_retry && let Err(error) = self.try_commit(&mut single).await {
                 // Without a connection the others would only wait as well.
-                is_alone = self.connection.is_none() && self.connect().await.is_err();
-                problem = Some(error);
+                skip_retry = self.connection.is_none() && self.connect().await.is_err();
+                failure = Some(error);
             }
-            let error = problem.as_ref().expect("the first attempt failed");
-            for job in alone {
+            let error = failure.as_ref().expect("the first attempt failed");
+            for job in single {
                 match job {
-                    // The callers may have given up.
+                    // The callers may have timed out.
                     Job::Submit(_, caller) => _ = caller.send(Err(error.clone())),
-                    Job::Change(work) => work.answer(Err(error.clone())),
+                    Job::Change(work) => work.respond(Err(error.clone())),
                     Job::Attach(..) | Job::Detach(..) => (),
                 }
             }
         }
-        self.note_problem(problem);
+        self.set_database_error(failure);
     }
 
     async fn connect(&mut self) -> Result<&mut AnyConnection> {
@@ -300,13 +309,14 @@ impl Writer {
     /// Writes one transaction and empties the batch. If that fails, the batch remains.
     async fn try_commit(&mut self, batch: &mut Vec<Job>) -> Result<()> {
         let writing = tokio::time::timeout(DEADLINE, self.write(batch)).await;
-        let late = || Err(Error::Database(format!("no answer within {DEADLINE:?}")));
+        let late = || Err(Error::Database(format!("no response within {DEADLINE:?}")));
         let written = writing.unwrap_or_else(|_| late());
-        let (sessions, assignments, effects, ids) = match written {
+        let Committed { sessions, assignments, effects, ids } = match written {
             Ok(written) => written,
             Err(error) => {
-                // It may be broken, or in the middle of a transaction. It closes after the next one
-                // has opened: on a full disk, SQLite cannot open a database that is closed.
+                // The connection may be broken, or in the middle of a transaction. It closes after
+                // the next one has opened: on a full disk, SQLite cannot open a database that is
+                // closed.
                 self.connection = self.database.connect().await.ok();
                 return Err(error);
             }
@@ -315,23 +325,20 @@ impl Writer {
         let mut ids = ids.into_iter();
         for job in batch.drain(..) {
             match job {
-                // The callers may have given up.
+                // The callers may have timed out.
                 Job::Submit(_, caller) => {
                     _ = caller.send(Ok(ids.next().expect("one for each task")));
                 }
-                Job::Change(work) => work.answer(Ok(())),
+                Job::Change(work) => work.respond(Ok(())),
                 Job::Attach(..) | Job::Detach(..) => (),
             }
         }
         self.sessions.send(assignments);
-        self.perform(effects);
+        self.apply_effects(effects);
         Ok(())
     }
 
-    async fn write(
-        &mut self,
-        batch: &mut [Job],
-    ) -> Result<(Sessions, Assignments, Vec<Effect>, Vec<i64>)> {
+    async fn write(&mut self, batch: &mut [Job]) -> Result<Committed> {
         // Changed only if the transaction succeeds.
         let mut sessions = self.sessions.clone();
         let is_shared = self.database.is_shared;
@@ -356,24 +363,24 @@ impl Writer {
         let assignments = sessions.dispatch(&mut txn).await?;
         let effects = std::mem::take(&mut txn.effects);
         connection.commit().await?;
-        Ok((sessions, assignments, effects, ids))
+        Ok(Committed { sessions, assignments, effects, ids })
     }
 
-    fn perform(&mut self, effects: Vec<Effect>) {
+    fn apply_effects(&mut self, effects: Vec<Effect>) {
         let mut ended = 0;
         for effect in effects {
             match effect {
-                Effect::Changed(task) => self.shared.followers.notify(task),
-                Effect::Standing(session, ..) => self.leases.renew(&session, Instant::now()),
-                Effect::Free(..) => ended += 1,
-                Effect::Stop(session, run) => self.sessions.stop(&session, run),
-                Effect::Drain(..) | Effect::Lost(_) | Effect::Ready => (),
+                Effect::TaskChanged(task) => self.shared.subscribers.notify(task),
+                Effect::LeaseRenewed { session, .. } => self.leases.renew(&session, Instant::now()),
+                Effect::SlotFreed { .. } => ended += 1,
+                Effect::Stop(session, attempt_id) => self.sessions.stop(&session, attempt_id),
+                Effect::Drain(..) | Effect::SessionEnded(_) | Effect::Ready => (),
             }
         }
         self.shared.view.lock().expect("no holder panics").ended += ended;
     }
 
-    /// Does what is due.
+    /// Starts due tasks, runs schedules, deletes old tasks, and expires leases.
     async fn tick(&mut self, is_slow: bool) {
         let mut work = vec![job((), |txn, ()| {
             Box::pin(async move {
@@ -391,9 +398,9 @@ impl Writer {
         }
         if is_slow {
             let heartbeats = self.shared.reader.heartbeats().await;
-            for expired in self.leases.expired(heartbeats.ok(), Instant::now()) {
-                info!(session = expired.0, "a worker is lost");
-                work.push(job(expired, |txn, (session, heartbeats)| {
+            for (session, heartbeats) in self.leases.expired(heartbeats.ok(), Instant::now()) {
+                info!(session, "the lease of a worker has expired");
+                work.push(job((session, heartbeats), |txn, (session, heartbeats)| {
                     Box::pin(txn.expire(session, *heartbeats))
                 }));
             }
@@ -404,22 +411,22 @@ impl Writer {
         self.commit(&mut work).await;
     }
 
-    fn note_problem(&self, problem: Option<Error>) {
-        let problem = problem.map(|problem| problem.to_string());
+    fn set_database_error(&self, failure: Option<Error>) {
+        let failure = failure.map(|failure| failure.to_string());
         let mut view = self.shared.view.lock().expect("no holder panics");
-        if view.problem != problem {
-            match &problem {
-                Some(problem) => warn!(%problem, "a transaction failed"),
-                None => info!("the database works again"),
+        if view.database_error != failure {
+            match &failure {
+                Some(failure) => warn!(%failure, "a transaction failed"),
+                None => info!("the database is available again"),
             }
-            self.shared.ready.send_replace(problem.is_none());
-            view.problem = problem;
+            self.shared.ready.send_replace(failure.is_none());
+            view.database_error = failure;
         }
     }
 }
 
-/// A change whose outcome nobody waits for.
+/// Returns a job whose outcome is ignored.
 fn job<I: Send + Sync + 'static>(input: I, change: Change<I, ()>) -> Job {
     let (caller, _) = oneshot::channel();
-    Job::Change(Box::new(Pending { input, change, outcome: None, caller }))
+    Job::Change(Box::new(PendingChange { input, change, outcome: None, caller }))
 }

@@ -5,7 +5,7 @@
 mod attempts;
 mod filter;
 mod periodic;
-mod reading;
+mod reader;
 mod submission;
 #[cfg(test)]
 mod tests;
@@ -16,32 +16,35 @@ mod postgres;
 
 use std::cmp::Reverse;
 use std::fmt::{self, Display};
+use std::time::Duration;
 
 use chassis::server::status::{FieldError, wrong};
 use sqlx::any::AnyRow;
 use sqlx::{AnyConnection, AssertSqlSafe, Row as _};
 
-pub(crate) use self::attempts::{Heartbeat, Standing};
+pub(crate) use self::attempts::{Heartbeat, Reconciliation};
 use self::filter::Selection;
-pub(crate) use self::reading::{Counts, Reader};
+pub(crate) use self::reader::{Counts, Reader};
 pub(crate) use self::submission::NewTask;
-use crate::task::{Filter, NOT_FOR_LEGACY, Run, Spec, now_ms};
+use crate::task::{AttemptId, Filter, NOT_FOR_LEGACY, Spec, now_ms};
 
-/// The most tasks that one transaction cancels, retries or deletes.
+/// The maximum number of tasks that one transaction cancels, retries or deletes.
 const BULK_LIMIT: usize = 500;
-/// A task is quick if it ends this soon after it was given to a worker: see `master/dispatch.rs`.
-pub(crate) const QUICK_MS: i64 = 150;
+/// A task is short if it finishes this soon after its assignment: see `master/dispatch.rs`.
+pub(crate) const SHORT_TASK_MS: i64 = 150;
+/// A worker returns a prefetched task that gets no slot within this time.
+pub(crate) const PREFETCH_TIMEOUT: Duration = Duration::from_millis(1_100);
 
-/// Why a request was not carried out.
+/// The reason why a request failed.
 #[derive(Clone, Debug)]
 pub(crate) enum Error {
-    /// A field is wrong.
+    /// The name of an invalid field, and the reason.
     Invalid(String, String),
-    /// There is no such thing.
-    Missing(String),
-    /// It contradicts what is there.
+    /// The task, worker or schedule does not exist.
+    NotFound(String),
+    /// The request conflicts with the stored state.
     Conflict(String),
-    /// The database does not work at the moment. The change may or may not have been made.
+    /// The database is unavailable. The change may or may not have been made.
     Database(String),
 }
 
@@ -49,8 +52,8 @@ impl Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Invalid(field, reason) => write!(f, "{field}: {reason}"),
-            Self::Missing(what) | Self::Conflict(what) => f.write_str(what),
-            Self::Database(reason) => write!(f, "the database does not work: {reason}"),
+            Self::NotFound(what) | Self::Conflict(what) => f.write_str(what),
+            Self::Database(reason) => write!(f, "the database is unavailable: {reason}"),
         }
     }
 }
@@ -69,20 +72,20 @@ impl From<FieldError> for Error {
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What a master does after the transaction.
+/// An action of the master after the transaction has committed.
 #[derive(Debug)]
 pub(crate) enum Effect {
-    /// Tells those who follow a task that it or its output has changed.
-    Changed(i64),
-    /// Tells the worker to stop an attempt.
-    Stop(String, Run),
-    /// A slot of this session is free. Its task may have been quick: see [`QUICK_MS`].
-    Free(String, bool),
-    /// This session runs so many tasks, and whether it gets no more.
-    Standing(String, usize, bool),
-    /// The lease of this session has ended.
-    Lost(String),
-    /// Workers of this name get no more tasks, or get tasks again.
+    /// Notifies the subscribers of a task that it or its output has changed.
+    TaskChanged(i64),
+    /// Makes the worker of this session stop an attempt.
+    Stop(String, AttemptId),
+    /// A slot of this session is free. Its task may have been short: see [`SHORT_TASK_MS`].
+    SlotFreed { session: String, is_short: bool },
+    /// A heartbeat has renewed the lease of this session, which runs this many tasks.
+    LeaseRenewed { session: String, running: usize, is_draining: bool },
+    /// The session has ended.
+    SessionEnded(String),
+    /// Workers of this name start (true) or stop draining.
     Drain(String, bool),
     /// A task may be ready to run.
     Ready,
@@ -92,7 +95,7 @@ pub(crate) enum Effect {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     Cancel,
-    /// Queues ended tasks again. Without ids in the filter, only those that did not succeed.
+    /// Requeues finished tasks. Without ids in the filter, only those that did not succeed.
     Retry,
 }
 
@@ -113,15 +116,15 @@ macro_rules! sql {
 }
 use sql;
 
-/// A task that has ended, for those that depend on it.
-struct Settled {
+/// A task that has just finished, with the fields that its parent and its dependents need.
+struct FinishedTask {
     id: i64,
     state: i64,
     is_awaited: bool,
     parent: i64,
 }
 
-impl Settled {
+impl FinishedTask {
     /// From a row of `id, is_awaited, parent`.
     fn new(row: &AnyRow, state: i64) -> Self {
         let is_awaited = row.get::<i64, _>(1) != 0;
@@ -177,31 +180,31 @@ impl<'c> Transaction<'c> {
             tasks.extend(first.iter().map(|row| (Reverse(row.get(0)), row.get(1), target)));
         }
         tasks.sort_unstable();
-        let groups = tasks.chunk_by(|one, next| one.2 == next.2);
+        let groups = tasks.chunk_by(|(.., target), (.., next)| target == next);
         Ok(groups.map(|group| (group[0].2.clone(), group.len())).collect())
     }
 
-    /// Gives up to `limit` tasks with this target to a worker, if its lease has not ended. With
-    /// `ahead`, only such that no worker has had yet: see `master/dispatch.rs`.
+    /// Assigns up to `limit` tasks with this target to a worker, if its lease has not expired. With
+    /// `prefetch`, only tasks that were never assigned: see `master/dispatch.rs`.
     pub(crate) async fn lease(
         &mut self,
         target: &str,
         session: &str,
         worker: &str,
         limit: usize,
-        ahead: bool,
-    ) -> Result<Vec<(Run, Spec)>> {
-        let condition = if ahead { " AND attempt = 0" } else { "" };
+        prefetch: bool,
+    ) -> Result<Vec<(AttemptId, Spec)>> {
+        let condition = if prefetch { " AND attempt = 0" } else { "" };
         self.lease_matching(target, condition, session, worker, limit).await
     }
 
-    /// Gives a legacy worker tasks for any worker that consist of only a command line.
+    /// Assigns to a legacy worker untargeted tasks that consist of only a command line.
     pub(crate) async fn lease_to_legacy(
         &mut self,
         session: &str,
         worker: &str,
         limit: usize,
-    ) -> Result<Vec<(Run, Spec)>> {
+    ) -> Result<Vec<(AttemptId, Spec)>> {
         // Quotes within a text are escaped in JSON, so that only names match.
         let absent = NOT_FOR_LEGACY.map(|field| format!(r#" AND spec NOT LIKE '%,"{field}":%'"#));
         self.lease_matching("", &absent.concat(), session, worker, limit).await
@@ -214,9 +217,9 @@ impl<'c> Transaction<'c> {
         session: &str,
         worker: &str,
         limit: usize,
-    ) -> Result<Vec<(Run, Spec)>> {
+    ) -> Result<Vec<(AttemptId, Spec)>> {
         if self.is_shared {
-            // Another master may be about to end the lease.
+            // Another master may be about to expire the lease.
             let lock = sql!("SELECT 1 FROM workers WHERE session = $1 FOR UPDATE", session);
             if lock.fetch_optional(&mut *self.connection).await?.is_none() {
                 return Ok(Vec::new());
@@ -234,17 +237,18 @@ impl<'c> Transaction<'c> {
         );
         let leased = sql!(AssertSqlSafe(text), target, limit as i64, session, worker, self.now);
         let leased = leased.fetch_all(&mut *self.connection).await?;
-        self.effects.extend(leased.iter().map(|row| Effect::Changed(row.get(0))));
+        self.effects.extend(leased.iter().map(|row| Effect::TaskChanged(row.get(0))));
         leased.iter().map(assignment).collect()
     }
 
-    /// Ends tasks for good: counts down what waits for them, and ends what cannot run any more.
-    async fn settle(&mut self, mut ended: Vec<Settled>) -> Result<()> {
+    /// Propagates the final state of tasks: updates their parents, unblocks their dependents, and
+    /// cancels the dependents that can no longer run.
+    async fn propagate(&mut self, mut ended: Vec<FinishedTask>) -> Result<()> {
         let mut may_be_ready = false;
         while let Some(task) = ended.pop() {
-            self.effects.push(Effect::Changed(task.id));
+            self.effects.push(Effect::TaskChanged(task.id));
             if task.parent != 0 {
-                ended.extend(self.settle_part(task.parent).await?);
+                ended.extend(self.finish_subtask(task.parent).await?);
             }
             if !task.is_awaited {
                 continue;
@@ -270,9 +274,8 @@ impl<'c> Transaction<'c> {
         Ok(())
     }
 
-    /// Counts an ended part of a task that runs on every worker. Returns that task after its last
-    /// part.
-    async fn settle_part(&mut self, parent: i64) -> Result<Option<Settled>> {
+    /// Counts a finished subtask. Returns its parent if it was the last one.
+    async fn finish_subtask(&mut self, parent: i64) -> Result<Option<FinishedTask>> {
         let count = "UPDATE tasks SET pending = pending - 1 WHERE id = $1 AND state = 2
                      RETURNING id, is_awaited, parent, pending, is_cancelled";
         let row = sql!(count, parent).fetch_optional(&mut *self.connection).await?;
@@ -287,11 +290,11 @@ impl<'c> Transaction<'c> {
         };
         let end = "UPDATE tasks SET state = $2, finished_at = $3, reason = $4 WHERE id = $1";
         sql!(end, parent, state, self.now, reason).execute(&mut *self.connection).await?;
-        Ok(Some(Settled::new(&row, state)))
+        Ok(Some(FinishedTask::new(&row, state)))
     }
 
-    /// Cancels a task that does not run. Returns `None` if it runs or has ended.
-    async fn cancel_queued(&mut self, id: i64, reason: &str) -> Result<Option<Settled>> {
+    /// Cancels a queued task. Returns `None` if it is running or finished.
+    async fn cancel_queued(&mut self, id: i64, reason: &str) -> Result<Option<FinishedTask>> {
         let cancel = "UPDATE tasks SET state = 5, finished_at = $2, reason = $3, is_cancelled = 1
                       WHERE id = $1 AND (state = 0 OR state = 1) RETURNING id, is_awaited, parent";
         let cancelled = sql!(cancel, id, self.now, reason);
@@ -303,7 +306,7 @@ impl<'c> Transaction<'c> {
                 self.skip_scheduled(id, row.get(0)).await?;
             }
         }
-        Ok(Some(Settled::new(&cancelled, 5)))
+        Ok(Some(FinishedTask::new(&cancelled, 5)))
     }
 
     /// Changes the next [`BULK_LIMIT`] tasks with an id above `after`. Returns the number of
@@ -316,7 +319,7 @@ impl<'c> Transaction<'c> {
     ) -> Result<(u64, Option<i64>)> {
         let condition = match action {
             Action::Cancel => "state < 3 AND is_cancelled = 0",
-            // A part belongs to its task: alone it runs only on request.
+            // A subtask is retried with its parent, unless the filter names its id.
             Action::Retry if filter.ids.is_empty() => "(state = 4 OR state = 5) AND parent = 0",
             Action::Retry => "state > 2",
         };
@@ -332,8 +335,8 @@ impl<'c> Transaction<'c> {
     }
 
     pub(super) async fn cancel_one(&mut self, id: i64) -> Result<()> {
-        if let Some(settled) = self.cancel_queued(id, "cancelled").await? {
-            return self.settle(vec![settled]).await;
+        if let Some(finished) = self.cancel_queued(id, "cancelled").await? {
+            return self.propagate(vec![finished]).await;
         }
         let mark = "UPDATE tasks SET is_cancelled = 1 WHERE id = $1 AND state = 2
                     RETURNING session, attempt";
@@ -341,19 +344,19 @@ impl<'c> Transaction<'c> {
         let Some(marked) = marked else { return Ok(()) };
         let (session, attempt): (String, i64) = (marked.get(0), marked.get(1));
         if !session.is_empty() {
-            let run = Run { task: id, attempt: attempt as u32 };
-            self.effects.push(Effect::Stop(session, run));
+            let attempt_id = AttemptId { task: id, attempt: attempt as u32 };
+            self.effects.push(Effect::Stop(session, attempt_id));
             return Ok(());
         }
-        let parts =
+        let subtasks =
             sql!("SELECT id FROM tasks WHERE parent = $1 AND parent <> 0 AND state < 3", id);
-        for part in parts.fetch_all(&mut *self.connection).await? {
-            Box::pin(self.cancel_one(part.get(0))).await?;
+        for subtask in subtasks.fetch_all(&mut *self.connection).await? {
+            Box::pin(self.cancel_one(subtask.get(0))).await?;
         }
         Ok(())
     }
 
-    /// Returns false if the task is queued again already, or waits for one that did not succeed.
+    /// Returns false if the task is already requeued, or depends on one that did not succeed.
     async fn retry_one(&mut self, id: i64) -> Result<bool> {
         let lock = "UPDATE tasks SET pending = 0 WHERE id = $1 AND state > 2
                     RETURNING id, target, parent, spec";
@@ -361,35 +364,35 @@ impl<'c> Transaction<'c> {
         let Some(row) = row else { return Ok(false) };
         let spec = parse_spec(&row.get::<String, _>(3))?;
         if let parent @ 1.. = row.get::<i64, _>(2) {
-            return self.retry_parts(parent, &[row]).await.map(|()| true);
+            return self.retry_subtasks(parent, &[row]).await.map(|()| true);
         }
-        let Ok(awaited) = self.await_all(&spec.after).await else { return Ok(false) };
+        let Ok(awaited) = self.lock_dependencies(&spec.after).await else { return Ok(false) };
         let failed = "SELECT id, target FROM tasks WHERE parent = $1 AND parent <> 0 AND state > 3";
         let failed = sql!(failed, id).fetch_all(&mut *self.connection).await?;
         match failed.is_empty() {
             true => self.reset(id, &awaited).await?,
-            false => self.retry_parts(id, &failed).await?,
+            false => self.retry_subtasks(id, &failed).await?,
         }
         Ok(true)
     }
 
-    /// Queues ended parts again, from rows of `id, target`. Their task runs until they have ended.
-    async fn retry_parts(&mut self, parent: i64, parts: &[AnyRow]) -> Result<()> {
+    /// Requeues finished subtasks, from rows of `id, target`. Their parent runs until they finish.
+    async fn retry_subtasks(&mut self, parent: i64, subtasks: &[AnyRow]) -> Result<()> {
         let resume = "UPDATE tasks SET state = 2, is_cancelled = 0, finished_at = 0, reason = '',
                           pending = $2 + CASE WHEN state = 2 THEN pending ELSE 0 END
                       WHERE id = $1 AND state >= 2";
-        sql!(resume, parent, parts.len() as i64).execute(&mut *self.connection).await?;
-        self.effects.push(Effect::Changed(parent));
-        for part in parts {
-            self.reset(part.get(0), &[]).await?;
-            if let Some((_, worker)) = part.get::<String, _>(1).split_once('=') {
-                self.give_up_parts(worker).await?;
+        sql!(resume, parent, subtasks.len() as i64).execute(&mut *self.connection).await?;
+        self.effects.push(Effect::TaskChanged(parent));
+        for subtask in subtasks {
+            self.reset(subtask.get(0), &[]).await?;
+            if let Some((_, worker)) = subtask.get::<String, _>(1).split_once('=') {
+                self.cancel_orphaned_subtasks(worker).await?;
             }
         }
         Ok(())
     }
 
-    /// Queues an ended task again. Its failures and lost workers no longer count.
+    /// Requeues a finished task. Its failures and lost workers no longer count.
     async fn reset(&mut self, id: i64, awaited: &[i64]) -> Result<()> {
         self.archive_attempt(id, None).await?;
         let (state, pending) = (i64::from(awaited.is_empty()), awaited.len() as i64);
@@ -398,15 +401,15 @@ impl<'c> Transaction<'c> {
                          exit_code = -1, attempts_before_retry = attempt
                      WHERE id = $1";
         sql!(reset, id, state, pending, self.now).execute(&mut *self.connection).await?;
-        self.effects.extend([Effect::Changed(id), Effect::Ready]);
-        self.add_awaits(id, awaited, false).await
+        self.effects.extend([Effect::TaskChanged(id), Effect::Ready]);
+        self.add_dependencies(id, awaited, false).await
     }
 
-    /// Marks tasks as awaited. Returns those that have not ended yet.
-    async fn await_all(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
+    /// Marks tasks as dependencies of another one. Returns those that have not finished.
+    async fn lock_dependencies(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
         let mut awaited = Vec::new();
         for &id in ids {
-            // Locks the task, so that it cannot end unnoticed.
+            // Locks the task, so that it cannot finish concurrently.
             let mark = sql!("UPDATE tasks SET is_awaited = 1 WHERE id = $1 RETURNING state", id);
             let marked = mark.fetch_optional(&mut *self.connection).await?;
             match marked.map(|row| row.get::<i64, _>(0)) {
@@ -421,7 +424,7 @@ impl<'c> Transaction<'c> {
         Ok(awaited)
     }
 
-    async fn add_awaits(&mut self, id: i64, awaited: &[i64], any_end: bool) -> Result<()> {
+    async fn add_dependencies(&mut self, id: i64, awaited: &[i64], any_end: bool) -> Result<()> {
         for &awaited in awaited {
             let add = "INSERT INTO awaits (awaited, task, any_end) VALUES ($1, $2, $3)";
             let add = sql!(add, awaited, id, i64::from(any_end));
@@ -430,7 +433,7 @@ impl<'c> Transaction<'c> {
         Ok(())
     }
 
-    /// Keeps the latest attempt of a task before the next one overwrites it.
+    /// Copies the latest attempt of a task to the history, before the next one overwrites it.
     async fn archive_attempt(&mut self, id: i64, reason: Option<&str>) -> Result<()> {
         let keep = "INSERT INTO attempts
                     SELECT id, attempt, worker, exit_code,
@@ -444,12 +447,12 @@ impl<'c> Transaction<'c> {
 }
 
 /// From a row of `id, attempt, spec`.
-fn assignment(row: &AnyRow) -> Result<(Run, Spec)> {
-    let run = Run { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
-    Ok((run, parse_spec(&row.get::<String, _>(2))?))
+fn assignment(row: &AnyRow) -> Result<(AttemptId, Spec)> {
+    let attempt_id = AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
+    Ok((attempt_id, parse_spec(&row.get::<String, _>(2))?))
 }
 
 fn parse_spec(json: &str) -> Result<Spec> {
     serde_json::from_str(json)
-        .map_err(|error| Error::Database(format!("a task is damaged: {error}")))
+        .map_err(|error| Error::Database(format!("a task is corrupt: {error}")))
 }

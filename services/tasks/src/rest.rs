@@ -1,5 +1,5 @@
-//! The REST interface: `POST /tasks` with the document's body, and everything else that the gRPC
-//! service does. `/openapi.json` describes it.
+//! The REST interface: `POST /tasks` with the body of the course document (`docs/origin.md`), and
+//! everything else that the gRPC service does. `/openapi.json` describes it.
 
 mod handlers;
 mod problem;
@@ -22,7 +22,7 @@ use crate::access::Access;
 use crate::master::Master;
 use crate::task::SPEC_LIMIT;
 
-/// What all requests share.
+/// The state that all handlers share.
 #[derive(Clone)]
 struct Api {
     master: Master,
@@ -74,10 +74,13 @@ pub(crate) fn routes(master: Master, access: Arc<Access>, shutdown: Shutdown) ->
         // Probes have no token.
         .route("/health", get(health))
         .fallback(async || {
-            Problem::new(StatusCode::NOT_FOUND, "see /openapi.json for what there is")
+            Problem::new(StatusCode::NOT_FOUND, "see /openapi.json for the available requests")
         })
         .method_not_allowed_fallback(async || {
-            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "see /openapi.json for what there is")
+            Problem::new(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "see /openapi.json for the available requests",
+            )
         })
         .layer(middleware::map_response(problem::from_rejection))
         .layer(DefaultBodyLimit::max(2 * SPEC_LIMIT))
@@ -86,8 +89,8 @@ pub(crate) fn routes(master: Master, access: Arc<Access>, shutdown: Shutdown) ->
 
 async fn health(State(api): State<Api>) -> Response {
     let reason = match (api.shutdown.is_requested(), *api.master.readiness().borrow()) {
-        (true, _) => "this master is ending",
-        (false, false) => "the database does not work; see the log of this master",
+        (true, _) => "this master is shutting down",
+        (false, false) => "the database is unavailable; see the log of this master",
         (false, true) => return "ok\n".into_response(),
     };
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, reason).into_response()
@@ -115,28 +118,28 @@ fn describe() -> Response {
 }
 
 fn axum_json(value: &impl serde::Serialize) -> Response {
-    let json = serde_json::to_vec(value).expect("answers serialize to JSON");
+    let json = serde_json::to_vec(value).expect("responses serialize to JSON");
     ([(header::CONTENT_TYPE, "application/json")], json).into_response()
 }
 
-/// Rejects requests without the token, and those that a web site sends through its visitor's
-/// browser.
+/// Rejects requests without the token, and cross-site requests from browsers (CSRF).
 async fn guard(State(api): State<Api>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let site = text(header::HeaderName::from_static("sec-fetch-site"));
-    let is_foreign = match site {
+    let is_cross_site = match site {
         Some(site) => !["same-origin", "none"].contains(&site),
         // Older browsers send only this header, and this port has no page of its own.
         None => headers.contains_key(header::ORIGIN),
     };
-    if is_foreign {
-        return Problem::new(StatusCode::FORBIDDEN, "another site has sent this").into_response();
+    if is_cross_site {
+        return Problem::new(StatusCode::FORBIDDEN, "cross-site requests are rejected")
+            .into_response();
     }
-    // The name of an attacker's site may lead to loopback.
+    // Prevents DNS rebinding: the name of an attacker's site may resolve to loopback.
     let host = request.uri().host().or_else(|| text(header::HOST)).unwrap_or_default();
     if !api.access.has_token() && !is_loopback(host) {
-        let reason = "without TASKS_TOKEN it is reached as localhost or 127.0.0.1 alone";
+        let reason = "without TASKS_TOKEN, address this master as localhost or 127.0.0.1";
         return Problem::new(StatusCode::FORBIDDEN, reason).into_response();
     }
     if let Err(reason) = api.access.check(text(header::AUTHORIZATION)) {

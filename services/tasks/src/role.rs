@@ -21,25 +21,25 @@ const WORKER_ADDRESS: &str = "127.0.0.1:50052";
 chassis::settings! {
     /// The settings of a master.
     struct MasterSettings from "TASKS_" {
-        /// Where workers and clients of gRPC find it, as `host:port`.
+        /// Where it serves gRPC to workers and clients, as `host:port`.
         address: String = "127.0.0.1:50051",
         /// Where it serves REST, as `host:port`.
         rest_address: String = "127.0.0.1:9092",
-        /// Its name in the console.
+        /// The name of this node in the console.
         id: String = "master",
         /// A file for a database of its own, or `postgres://USER:PASSWORD@HOST/NAME` for one that
         /// several masters share.
         database: String = "tasks.db",
-        /// What clients and workers must show, as `Authorization: Bearer TOKEN`. Needed where
-        /// others than this machine reach the master, because it runs commands for them.
+        /// The token that clients and workers must send, as `Authorization: Bearer TOKEN`. Required
+        /// if other machines can reach the master, because it runs commands for its clients.
         token: Option<String> = "",
         /// A file with the token, used if TASKS_TOKEN is unset. If the file is missing, the master
         /// creates it with a random token.
         token_file: Option<String> = "",
-        /// How long a worker goes on without a master, in milliseconds. Its tasks run elsewhere
-        /// after one and a half times this.
+        /// How long a worker keeps running tasks without a master, in milliseconds. Its tasks run
+        /// elsewhere after one and a half times this.
         lease_ms: u64 = "10000",
-        /// How long ended tasks and their output are kept, in hours.
+        /// How long finished tasks and their output are kept, in hours.
         retention_hours: u64 = "168",
     }
 }
@@ -50,9 +50,9 @@ chassis::settings! {
         /// Where it serves health, metrics and its state, as `host:port`. If unset,
         /// 127.0.0.1:50052, or a free port if that one is in use.
         address: Option<String> = "",
-        /// Its name: no two workers should have the same. If unset, each start chooses a new one.
+        /// The unique name of this worker. If unset, each start chooses a new one.
         id: Option<String> = "",
-        /// Where masters are, as `host:port,…`. It uses one at a time.
+        /// The addresses of the masters, as `host:port,…`. It uses one at a time.
         masters: String = "127.0.0.1:50051",
         /// The token of the masters.
         token: Option<String> = "",
@@ -60,7 +60,7 @@ chassis::settings! {
         token_file: Option<String> = "",
         /// How many tasks it runs at once.
         slots: u32 = "4",
-        /// Its labels, as `name=value,…`: a task can ask for them.
+        /// Its labels, as `name=value,…`, by which a task can select it.
         labels: Option<String> = "",
         /// The shell for command lines, if it is not `/bin/sh`, or `cmd.exe` on Windows.
         shell: Option<String> = "",
@@ -72,9 +72,9 @@ chassis::settings! {
         stop_ms: u64 = "5000",
         /// How much output of a task is kept, in KiB.
         output_kib: usize = "10240",
-        /// The most memory of each process of a command, in MiB.
+        /// The maximum memory of each process of a command, in MiB.
         memory_mib: Option<u64> = "",
-        /// The most processes of the user who runs the worker. It has no effect on root.
+        /// The maximum number of processes of the worker's user. It has no effect on root.
         processes: Option<u64> = "",
     }
 }
@@ -82,7 +82,7 @@ chassis::settings! {
 /// A master.
 pub static MASTER: Role = Role {
     name: "task-master",
-    about: "Keeps tasks in a database and gives them to workers.",
+    about: "Keeps tasks in a database and assigns them to workers.",
     variables: (MasterSettings::PREFIX, MasterSettings::VARIABLES),
     arguments: &[],
     address: |environment| {
@@ -99,7 +99,7 @@ pub static MASTER: Role = Role {
 /// A worker.
 pub static WORKER: Role = Role {
     name: "task-worker",
-    about: "Runs the commands that masters give it.",
+    about: "Runs the commands that masters assign to it.",
     variables: (WorkerSettings::PREFIX, WorkerSettings::VARIABLES),
     arguments: &[],
     address: |environment| {
@@ -142,7 +142,7 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let services = service.services(access, rest_address, rest);
     let served = tokio::select! {
         served = chassis.serve_view(&settings.id, services, move || master.view()) => served,
-        // Only a panic ends it.
+        // The writer ends only by a panic.
         Err(panic) = &mut writing => Err(panic).context("writing the database"),
     };
     writing.abort();
@@ -182,7 +182,7 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
         masters: items(&settings.masters).collect(),
         token: TokenSource::new(settings.token.clone(), settings.token_file.clone()),
         limits: limits(&settings, &chassis.environment),
-        // The rest is for stopping those that have not ended, and for reporting it.
+        // The other half is for stopping the remaining commands, and for reporting it.
         drain: grace / 2,
         // The next start would not find the file of a random port.
         session_file: (!has_moved).then(|| std::env::temp_dir().join(session_file)),

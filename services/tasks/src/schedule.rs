@@ -1,4 +1,4 @@
-//! Schedules, which make tasks at the times of a cron expression.
+//! Schedules, which create tasks at the times of a cron expression.
 
 use chassis::server::status::{Parsed, wrong};
 use croner::Cron;
@@ -10,26 +10,26 @@ use utoipa::ToSchema;
 
 use crate::task::{Spec, check_name};
 
-/// What happens when a schedule is due and its last task has not ended.
+/// The policy for a schedule that is due while its previous task has not finished.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Overlap {
-    /// No task is made.
+    /// No task is created.
     #[default]
     Skip,
-    /// The new task waits for the last one.
+    /// The new task waits for the previous one.
     Queue,
-    /// The last task is cancelled, and the new one waits until it has ended.
+    /// The previous task is cancelled, and the new one waits until it has finished.
     Replace,
 }
 
-/// Makes a task at certain times.
+/// Creates a task at the times of a cron expression.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
-    /// Its name.
+    /// The name of the schedule.
     #[serde(default)]
     pub name: String,
     /// A cron expression of five fields, or of six that begin with the seconds.
@@ -38,26 +38,26 @@ pub struct Schedule {
     /// The time zone of the expression, such as `Europe/Berlin`. Without it, UTC.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
-    /// What happens when the last task has not ended.
+    /// The policy if the previous task has not finished.
     #[serde(default)]
     pub overlap: Overlap,
-    /// Whether it makes no tasks for now.
+    /// A paused schedule creates no tasks.
     #[serde(default)]
     pub paused: bool,
-    /// The task that it makes.
+    /// The task that it creates.
     pub spec: Spec,
-    /// Its next time. Set by the master.
+    /// When it is due next. Set by the master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(read_only)]
     pub next_at: Option<Timestamp>,
-    /// Its last task. Set by the master.
+    /// The id of its latest task. Set by the master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(read_only)]
     pub last: Option<i64>,
 }
 
 impl Schedule {
-    /// Checks the schedule, and finds its first time after this one.
+    /// Validates the schedule, and returns when it is first due after `time`.
     pub(crate) fn next_after(&self, time: Timestamp) -> Parsed<Timestamp> {
         check_name("name", &self.name)?;
         self.spec.check().map_err(|error| error.within("spec"))?;
@@ -76,7 +76,7 @@ impl Schedule {
             .map_err(|error| wrong("cron", format!("{}: {error}", self.cron)))?;
         match cron.find_next_occurrence(&time.to_zoned_datetime(zone), false) {
             Ok(next) => Ok(next.timestamp()),
-            Err(error) => Err(wrong("cron", format!("{} never comes true: {error}", self.cron))),
+            Err(error) => Err(wrong("cron", format!("{} never matches: {error}", self.cron))),
         }
     }
 }
@@ -107,15 +107,15 @@ mod tests {
     }
 
     #[test]
-    fn wrong_schedules_name_the_field() {
-        for (cron, zone, said) in [
-            ("0 0 30 2 *", "", "cron: 0 0 30 2 * never comes true"),
+    fn invalid_schedules_name_the_field() {
+        for (cron, zone, expected) in [
+            ("0 0 30 2 *", "", "cron: 0 0 30 2 * never matches"),
             ("61 * * * *", "", "cron: 61 * * * *: "),
             ("often", "", "cron: often: "),
             ("* * * * *", "Mars/Base", "time_zone: there is no Mars/Base"),
         ] {
             let error = next(cron, zone, "2026-01-10T00:00:00Z").unwrap_err();
-            assert!(error.starts_with(said), "{error}");
+            assert!(error.starts_with(expected), "{error}");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The gRPC services of a master: `ensemble.tasks.v1` and the document's `core.NodeService`.
+//! The gRPC services of a master: `ensemble.tasks.v1`, and `core.NodeService` of the course
+//! document (`docs/origin.md`).
 
-mod old;
+mod compat;
 mod workers;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use chassis::server::status::status_with_reason;
 use chassis::{Services, Shutdown};
@@ -26,26 +26,26 @@ use crate::master::Master;
 use crate::queue::{Action, Error};
 use crate::task::{Event, Filter, SPEC_LIMIT};
 
-/// The most bytes of a message.
+/// The maximum size of a message.
 const MESSAGE_LIMIT: usize = 4 * SPEC_LIMIT;
-/// Pieces of output that wait for a slow client.
+/// Chunks of output that are buffered for a slow client.
 const EVENT_LIMIT: usize = 16;
 
-/// The services of one master. Clones are the same.
+/// The services of one master. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) master: Master,
     pub(crate) shutdown: Shutdown,
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
         let message = error.to_string();
         match error {
             Error::Invalid(field, reason) => chassis::server::status::invalid(&field, reason),
-            Error::Missing(_) => Self::not_found(message),
+            Error::NotFound(_) => Self::not_found(message),
             Error::Conflict(_) => Self::already_exists(message),
             Error::Database(_) => {
                 let (domain, reason) = ("ensemble.tasks", "DATABASE");
@@ -56,7 +56,7 @@ impl From<Error> for Status {
 }
 
 impl Service {
-    /// The services of both ports. Every call must show the token, if there is one.
+    /// The services of both ports. Every call must send the token, if there is one.
     pub(crate) fn services(
         &self,
         access: Arc<Access>,
@@ -72,11 +72,11 @@ impl Service {
         let tasks = TaskServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT);
         let workers = WorkerServiceServer::new(self.clone());
         let workers = workers.max_decoding_message_size(MESSAGE_LIMIT);
-        let old = NodeServiceServer::new(self.clone());
+        let legacy = NodeServiceServer::new(self.clone());
         let tasks = InterceptedService::new(tasks, check.clone());
         let workers = InterceptedService::new(workers, check.clone());
-        // The course's worker exits without a message when it is rejected.
-        let check_old = move |request: Request<()>| {
+        // A legacy worker exits without a message when it is rejected.
+        let check_legacy = move |request: Request<()>| {
             check(request).inspect_err(|_: &Status| {
                 tracing::warn!("a legacy worker without the token is rejected");
             })
@@ -84,7 +84,7 @@ impl Service {
         Services::default()
             .with_ready(tasks.clone(), self.master.readiness())
             .with(workers)
-            .with(InterceptedService::new(old, check_old))
+            .with(InterceptedService::new(legacy, check_legacy))
             .with_rest(rest_address, rest, tasks)
     }
 }
@@ -94,7 +94,7 @@ impl Master {
     /// Returns the number of tasks.
     pub(crate) async fn change_all(&self, filter: Filter, action: Action) -> Result<u64, Error> {
         if filter == Filter::default() {
-            // It selects everything, which is rarely meant.
+            // An empty filter selects everything, which is rarely intended.
             let reason =
                 "it is empty: name ids, a state, labels, a worker, a schedule or a command";
             return Err(Error::Invalid("filter".into(), reason.into()));
@@ -123,21 +123,21 @@ impl Master {
         &self,
         id: i64,
         attempt: u32,
-        stop: bool,
+        no_wait: bool,
         mut shutdown: Shutdown,
     ) -> Result<ReceiverStream<Result<Event, Error>>, Error> {
         let subscription = self.subscribe(id);
         let task = self.reader().task(id).await?;
-        if stop && attempt > task.attempt {
-            return Err(Error::Missing(format!("task {id} has no attempt {attempt}")));
+        if no_wait && attempt > task.attempt {
+            return Err(Error::NotFound(format!("task {id} has no attempt {attempt}")));
         }
         let (sender, events) = mpsc::channel(EVENT_LIMIT);
         let master = self.clone();
         tokio::spawn(async move {
             let followed = tokio::select! {
-                followed = master.follow(task, subscription, attempt, stop, &sender) => followed,
+                followed = master.follow(task, subscription, attempt, no_wait, &sender) => followed,
                 () = shutdown.requested() => {
-                    Err(Error::Database("this master is ending: connect again".into()))
+                    Err(Error::Database("this master is shutting down: reconnect".into()))
                 }
             };
             if let Err(error) = followed {
@@ -153,18 +153,18 @@ impl Master {
 impl TaskService for Service {
     type FollowStream = Pin<Box<dyn Stream<Item = Result<pb::FollowResponse, Status>> + Send>>;
 
-    async fn submit(&self, request: Request<pb::SubmitRequest>) -> Answer<pb::SubmitResponse> {
+    async fn submit(&self, request: Request<pb::SubmitRequest>) -> RpcResult<pb::SubmitResponse> {
         let spec = wire::required("spec", request.into_inner().spec)?;
         let id = self.master.submit(wire::read_spec(spec)?).await?;
         Ok(Response::new(pb::SubmitResponse { id }))
     }
 
-    async fn get(&self, request: Request<pb::GetRequest>) -> Answer<pb::GetResponse> {
+    async fn get(&self, request: Request<pb::GetRequest>) -> RpcResult<pb::GetResponse> {
         let details = self.master.reader().details(request.get_ref().id).await?;
         Ok(Response::new(wire::write_details(details)))
     }
 
-    async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListResponse> {
+    async fn list(&self, request: Request<pb::ListRequest>) -> RpcResult<pb::ListResponse> {
         let pb::ListRequest { filter, before, limit } = request.into_inner();
         let filter = wire::read_filter(filter)?;
         let tasks = self.master.reader().list(&filter, before, limit).await?;
@@ -172,9 +172,9 @@ impl TaskService for Service {
         Ok(Response::new(pb::ListResponse { tasks }))
     }
 
-    async fn follow(&self, request: Request<pb::FollowRequest>) -> Answer<Self::FollowStream> {
-        let pb::FollowRequest { id, attempt, stop } = request.into_inner();
-        let events = self.master.events(id, attempt, stop, self.shutdown.clone()).await?;
+    async fn follow(&self, request: Request<pb::FollowRequest>) -> RpcResult<Self::FollowStream> {
+        let pb::FollowRequest { id, attempt, no_wait } = request.into_inner();
+        let events = self.master.events(id, attempt, no_wait, self.shutdown.clone()).await?;
         let events = events.map(|event| {
             Ok(match event? {
                 Event::Output(chunk) => {
@@ -190,13 +190,13 @@ impl TaskService for Service {
         Ok(Response::new(Box::pin(events)))
     }
 
-    async fn cancel(&self, request: Request<pb::CancelRequest>) -> Answer<pb::CancelResponse> {
+    async fn cancel(&self, request: Request<pb::CancelRequest>) -> RpcResult<pb::CancelResponse> {
         let filter = wire::read_filter(request.into_inner().filter)?;
         let count = self.master.change_all(filter, Action::Cancel).await?;
         Ok(Response::new(pb::CancelResponse { count }))
     }
 
-    async fn retry(&self, request: Request<pb::RetryRequest>) -> Answer<pb::RetryResponse> {
+    async fn retry(&self, request: Request<pb::RetryRequest>) -> RpcResult<pb::RetryResponse> {
         let filter = wire::read_filter(request.into_inner().filter)?;
         let count = self.master.change_all(filter, Action::Retry).await?;
         Ok(Response::new(pb::RetryResponse { count }))
@@ -205,7 +205,7 @@ impl TaskService for Service {
     async fn list_workers(
         &self,
         _: Request<pb::ListWorkersRequest>,
-    ) -> Answer<pb::ListWorkersResponse> {
+    ) -> RpcResult<pb::ListWorkersResponse> {
         let workers = self.master.reader().workers().await?;
         let workers = workers.into_iter().map(wire::write_worker).collect();
         Ok(Response::new(pb::ListWorkersResponse { workers }))
@@ -214,7 +214,7 @@ impl TaskService for Service {
     async fn drain_worker(
         &self,
         request: Request<pb::DrainWorkerRequest>,
-    ) -> Answer<pb::DrainWorkerResponse> {
+    ) -> RpcResult<pb::DrainWorkerResponse> {
         let pb::DrainWorkerRequest { name, resume } = request.into_inner();
         let drain = (name, !resume);
         self.master.change(drain, |txn, (name, drain)| Box::pin(txn.drain(name, *drain))).await?;
@@ -224,7 +224,7 @@ impl TaskService for Service {
     async fn list_schedules(
         &self,
         _: Request<pb::ListSchedulesRequest>,
-    ) -> Answer<pb::ListSchedulesResponse> {
+    ) -> RpcResult<pb::ListSchedulesResponse> {
         let schedules = self.master.reader().schedules().await?;
         let schedules = schedules.into_iter().map(wire::write_schedule).collect();
         Ok(Response::new(pb::ListSchedulesResponse { schedules }))
@@ -233,7 +233,7 @@ impl TaskService for Service {
     async fn put_schedule(
         &self,
         request: Request<pb::PutScheduleRequest>,
-    ) -> Answer<pb::PutScheduleResponse> {
+    ) -> RpcResult<pb::PutScheduleResponse> {
         let schedule = wire::required("schedule", request.into_inner().schedule)?;
         let schedule = wire::read_schedule(schedule)?;
         let put = self.master.change(schedule, |txn, it| Box::pin(txn.put_schedule(it))).await?;
@@ -244,14 +244,9 @@ impl TaskService for Service {
     async fn remove_schedule(
         &self,
         request: Request<pb::RemoveScheduleRequest>,
-    ) -> Answer<pb::RemoveScheduleResponse> {
+    ) -> RpcResult<pb::RemoveScheduleResponse> {
         let name = request.into_inner().name;
         self.master.change(name, |txn, name| Box::pin(txn.remove_schedule(name))).await?;
         Ok(Response::new(pb::RemoveScheduleResponse {}))
     }
-}
-
-/// The time between two heartbeats of a worker.
-pub(crate) fn heartbeat_interval(lease: Duration) -> Duration {
-    lease / 5
 }

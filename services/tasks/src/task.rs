@@ -6,16 +6,16 @@ use std::fmt::{self, Display};
 use chassis::server::status::{Parsed, wrong};
 use clap::ValueEnum;
 use jiff::Timestamp;
-pub(crate) use proto::ensemble::tasks::v1::End;
+pub(crate) use proto::ensemble::tasks::v1::AttemptResult;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The most bytes of a specification.
+/// The maximum size of a specification, in bytes.
 pub const SPEC_LIMIT: usize = 1 << 20;
-/// The most tasks that one task can wait for.
+/// The maximum number of tasks that one task can wait for.
 const AFTER_LIMIT: u64 = 1_000;
 const ATTEMPTS_LIMIT: u64 = 1_000;
-/// The most bytes of a label's name or value, and of a key.
+/// The maximum size of a label's name or value, and of a key, in bytes.
 const NAME_LIMIT: usize = 200;
 /// The longest duration: a year.
 const DURATION_LIMIT_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
@@ -23,14 +23,14 @@ const DURATION_LIMIT_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 pub(crate) const WORKER_LABEL: &str = "worker";
 /// The reason of a task that went to a legacy worker, which reports no outcome.
 pub(crate) const SENT: &str = "sent";
-/// The fields of [`Spec`] that a legacy worker cannot follow: it receives only a command line.
+/// The fields of [`Spec`] that a legacy worker does not support: it receives only a command line.
 pub(crate) const NOT_FOR_LEGACY: [&str; 5] =
     ["env", "directory", "input", "time_limit_ms", "attempts"];
 
 /// Names and values.
 pub type Labels = BTreeMap<String, String>;
 
-/// What to run, and how. Either `cmd` or `argv` is required.
+/// The specification of a task: what to run, and how. Either `cmd` or `argv` is required.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Spec {
@@ -47,7 +47,7 @@ pub struct Spec {
     /// The working directory. Without it, that of the worker.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub directory: String,
-    /// What the command reads from its standard input.
+    /// The standard input of the command.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub input: String,
     /// Time after which the command is stopped. Without it, the worker's own limit.
@@ -59,27 +59,27 @@ pub struct Spec {
     /// Labels by which filters find the task.
     #[serde(skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
-    /// How often the command may fail until the task has failed. Without it, once.
+    /// The maximum number of failed attempts. The default is 1.
     #[serde(skip_serializing_if = "is_default")]
     pub attempts: u32,
-    /// Time before the second attempt. It doubles with each further one.
+    /// The backoff before the second attempt. It doubles with each further one.
     #[serde(skip_serializing_if = "is_default")]
     pub backoff_ms: u64,
-    /// The task starts no earlier.
+    /// The earliest start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_at: Option<Timestamp>,
     /// Ids of tasks that must succeed first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<i64>,
-    /// A second submission with this key returns the first task.
+    /// An idempotency key: a second submission with this key returns the first task.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// Which workers run it.
+    /// The workers that may run the task.
     #[serde(skip_serializing_if = "is_default")]
     pub target: Target,
 }
 
-/// Which workers run a task.
+/// The workers that may run a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Target {
@@ -179,7 +179,7 @@ impl Spec {
     }
 }
 
-/// The argument as the shell must read it.
+/// Quotes an argument for the shell.
 fn quoted(argument: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./=:,@%+".contains(&byte);
     match !argument.is_empty() && argument.bytes().all(is_plain) {
@@ -201,7 +201,7 @@ pub(crate) fn check_name(field: &str, name: &str) -> Parsed<()> {
         return Ok(());
     }
     let rule = format!("1 to {NAME_LIMIT} bytes without `=`, `,` and `*`");
-    Err(wrong(field, format!("`{name}` is no label: {rule}")))
+    Err(wrong(field, format!("`{name}` is not a valid label: {rule}")))
 }
 
 /// The state of a task.
@@ -209,15 +209,15 @@ pub(crate) fn check_name(field: &str, name: &str) -> Parsed<()> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It waits for its time, for other tasks or for a worker.
+    /// The task waits for its start time, for other tasks or for a worker.
     Queued = 1,
-    /// A worker runs it.
+    /// A worker runs the task.
     Running,
-    /// Its command exited with 0.
+    /// The command exited with 0.
     Succeeded,
-    /// Its command failed as often as it may.
+    /// The command failed in all of its attempts.
     Failed,
-    /// It was cancelled, or a task that it waits for did not succeed.
+    /// The task was cancelled, or a task that it depends on did not succeed.
     Cancelled,
 }
 
@@ -227,7 +227,7 @@ impl State {
         Self::value_variants().iter().copied().find(|state| *state as i64 == number)
     }
 
-    /// Whether the task has ended.
+    /// Whether the task has finished.
     pub fn is_final(self) -> bool {
         !matches!(self, Self::Queued | Self::Running)
     }
@@ -243,13 +243,13 @@ impl Display for State {
 /// A task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Task {
-    /// Its id.
+    /// The id of the task.
     pub id: i64,
-    /// Its state.
+    /// The current state.
     pub state: State,
-    /// What it runs.
+    /// The command and its options.
     pub spec: Spec,
-    /// The number of its latest attempt. 0 before the first.
+    /// The number of the latest attempt. 0 before the first.
     pub attempt: u32,
     /// The worker of this attempt.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -257,24 +257,24 @@ pub struct Task {
     /// The exit code of this attempt; 128 + N after signal N.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
-    /// Why it is in this state, if that is not obvious.
+    /// The reason for the state, if it is not obvious.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// When it was submitted.
     pub created_at: Timestamp,
-    /// When this attempt began.
+    /// When this attempt started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
-    /// When it ended.
+    /// When the task finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Timestamp>,
-    /// The task that this is a part of, for one that runs on every worker.
+    /// For a subtask, the task that runs on every worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<i64>,
-    /// The schedule that made it.
+    /// The schedule that created the task.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// Bytes of output that were not kept because of the worker's limit.
+    /// Bytes of output that were dropped because of the worker's limit.
     #[serde(skip_serializing_if = "is_default")]
     pub dropped_bytes: i64,
 }
@@ -282,22 +282,22 @@ pub struct Task {
 /// An earlier attempt of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Attempt {
-    /// Its number.
+    /// The number of the attempt, from 1.
     pub number: u32,
     /// The worker that ran it.
     pub worker: String,
-    /// Its exit code, if the command ended.
+    /// The exit code, if the command exited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
-    /// Why it ended.
+    /// The reason why the attempt ended.
     pub reason: String,
-    /// When it began.
+    /// When it started.
     pub started_at: Timestamp,
-    /// When it ended.
+    /// When it finished.
     pub finished_at: Timestamp,
 }
 
-/// A task with everything that belongs to it.
+/// A task with its earlier attempts and its subtasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Details {
     /// The task.
@@ -306,9 +306,9 @@ pub struct Details {
     /// Its earlier attempts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Attempt>,
-    /// Its parts, if it runs on every worker.
+    /// One subtask per worker, if the task runs on every worker.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub parts: Vec<Task>,
+    pub subtasks: Vec<Task>,
 }
 
 /// Selects tasks that have all of these properties.
@@ -323,7 +323,7 @@ pub struct Filter {
     pub labels: Labels,
     /// This worker ran the latest attempt.
     pub worker: String,
-    /// This schedule made it.
+    /// This schedule created the task.
     pub schedule: String,
     /// The command contains this text.
     pub command: String,
@@ -332,21 +332,21 @@ pub struct Filter {
 /// A worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Worker {
-    /// Its name.
+    /// The name of the worker.
     pub name: String,
-    /// Its labels.
+    /// The labels by which a task can select the worker.
     pub labels: Labels,
-    /// How many tasks it runs at once.
+    /// The maximum number of tasks that it runs at once.
     pub slots: u32,
-    /// How many it runs now.
+    /// The number of tasks that it runs now.
     pub running: u32,
-    /// Whether it gets no more tasks.
+    /// Whether it gets no new tasks.
     pub draining: bool,
 }
 
-/// One attempt of a task.
+/// Identifies one attempt of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-pub(crate) struct Run {
+pub(crate) struct AttemptId {
     pub(crate) task: i64,
     pub(crate) attempt: u32,
 }
@@ -360,28 +360,28 @@ pub struct Chunk {
     pub is_error: bool,
 }
 
-/// A piece of output, or the task when an attempt begins and at the end.
+/// A chunk of output, or the task when an attempt starts and when the task finishes.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// What the command wrote.
+    /// Bytes that the command wrote.
     Output(Chunk),
     /// The task.
     Task(Box<Task>),
 }
 
-/// What a worker reports about an attempt.
+/// A worker's report about an attempt.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
-    pub(crate) run: Run,
-    pub(crate) news: News,
+    pub(crate) attempt_id: AttemptId,
+    pub(crate) kind: ReportKind,
 }
 
-/// See [`Report`].
+/// The content of a [`Report`].
 #[derive(Clone, Debug)]
-pub(crate) enum News {
-    /// A piece of output and its number.
+pub(crate) enum ReportKind {
+    /// A chunk of output and its sequence number.
     Output(u64, Chunk),
-    End(End),
+    Finished(AttemptResult),
 }
 
 /// Now, in milliseconds since 1970.
@@ -405,9 +405,9 @@ mod tests {
     }
 
     #[test]
-    fn wrong_specifications_name_the_field() {
+    fn invalid_specifications_name_the_field() {
         assert_eq!(spec(r#"{"cmd":"echo hello world"}"#).unwrap().target, Target::Any);
-        for (json, said) in [
+        for (json, expected) in [
             ("{}", "cmd: missing"),
             (r#"{"comand":"true"}"#, "unknown field `comand`"),
             (r#"{"cmd":"true","argv":["true"]}"#, "argv: give this or `cmd`"),
@@ -421,7 +421,7 @@ mod tests {
             (r#"{"cmd":"true","attempts":1001}"#, "attempts: 1001"),
         ] {
             let error = spec(json).unwrap_err();
-            assert!(error.contains(said), "{json}: {error}");
+            assert!(error.contains(expected), "{json}: {error}");
         }
     }
 

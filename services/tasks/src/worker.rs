@@ -1,12 +1,12 @@
-//! A worker: runs the tasks that masters give it, and reports what happens until a master has
-//! written it down.
+//! A worker: runs the tasks that masters assign to it, and resends its reports until a master
+//! acknowledges them.
 //!
-//! Heartbeats renew its lease. When none was answered for the length of the lease, its commands end
-//! before a master gives their tasks to others.
+//! Heartbeats renew its lease. If the lease expires, its commands are killed before a master
+//! assigns their tasks to other workers.
 
 mod attempt;
 mod command;
-mod old_master;
+mod legacy_master;
 mod printer;
 mod session_file;
 
@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use chassis::client::Backoff;
 use chassis::platform::shim::clock_ms;
 use chassis::{Chassis, Events, Shutdown};
 use serde::Serialize;
@@ -26,34 +27,29 @@ use tracing::{info, warn};
 
 pub(crate) use self::attempt::Limits;
 use self::attempt::Runner;
-use self::command::{Guardians, Wish};
+use self::command::{ShimPool, StopMode};
 use self::session_file::SessionFile;
 use crate::access::TokenSource;
-use crate::client::link::{Incoming, Link, Outgoing, connect};
-use crate::queue::Heartbeat;
-use crate::service::heartbeat_interval;
-use crate::task::{End, Labels, News, Report, Run, Spec, now_ms};
+use crate::client::master_connection::{Incoming, MasterConnection, Outgoing, Renewal, connect};
+use crate::queue::{Heartbeat, PREFETCH_TIMEOUT};
+use crate::task::{AttemptId, AttemptResult, Labels, Report, ReportKind, Spec, now_ms};
 
-/// When masters have not acknowledged this many reports, commands must wait until they can write
-/// more.
+/// Backpressure: with this many unacknowledged reports, commands block when they write.
 const REPORT_LIMIT: usize = 256;
-/// The most bytes of reports in one message, about.
+/// The approximate maximum size of the reports in one message.
 const MESSAGE_BYTES: usize = 512 << 10;
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(2);
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
-/// A worker that was told to stop tries for this long to deliver its last reports.
-const FAREWELL: Duration = Duration::from_secs(3);
-/// The time between heartbeats before a master has told the length of the lease.
-const FIRST_INTERVAL: Duration = Duration::from_secs(2);
-/// A master sends quick tasks ahead. One that finds no free slot within this time is returned.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(1_100);
-/// While enough tasks wait for a slot, nothing depends on the reports, which gather for this long.
-const GATHERING: Duration = Duration::from_millis(20);
-/// Ended attempts that observers see.
+/// At shutdown, a worker tries for this long to deliver its last reports.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time between heartbeats until a master has sent the duration of the lease.
+const INITIAL_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// While enough tasks wait for a slot, reports are not urgent, and are batched for this long.
+const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// The number of finished attempts in the view.
 const HISTORY_LIMIT: usize = 32;
 
-/// How a worker is set up.
+/// The configuration of a worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) name: String,
@@ -62,15 +58,15 @@ pub(crate) struct Config {
     pub(crate) masters: Vec<String>,
     pub(crate) token: TokenSource,
     pub(crate) limits: Limits,
-    /// How long running tasks may go on after the worker was told to stop.
+    /// How long running tasks may continue after shutdown is requested.
     pub(crate) drain: Duration,
     /// See `worker/session_file.rs`.
     pub(crate) session_file: Option<PathBuf>,
 }
 
-/// An attempt, as observers see it.
+/// An attempt in the view of a worker.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Seen {
+pub(crate) struct AttemptView {
     task: i64,
     attempt: u32,
     /// Milliseconds since 1970.
@@ -80,27 +76,27 @@ pub(crate) struct Seen {
     exit_code: Option<i32>,
 }
 
-/// What observers see of a worker.
+/// The state that a worker reports to the console, the metrics and the checks.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct View {
     slots: u32,
     /// The master that it is connected to.
     master: Option<String>,
     is_draining: bool,
-    /// Heartbeats that were answered.
+    /// Heartbeats that got a response.
     heartbeats: u64,
     /// Running attempts.
-    running: Vec<Seen>,
-    /// The last attempts that have ended.
-    history: VecDeque<Seen>,
+    running: Vec<AttemptView>,
+    /// The latest finished attempts.
+    history: VecDeque<AttemptView>,
 }
 
-/// An attempt that is not over for this worker.
-struct Known {
-    wish: watch::Sender<Wish>,
-    /// It was lost, so nothing about it is reported.
+/// An attempt that is prefetched or running, or whose result is not yet acknowledged.
+struct AttemptState {
+    stop_mode: watch::Sender<StopMode>,
+    /// The attempt no longer belongs to this worker, so nothing about it is reported.
     is_lost: bool,
-    /// Only its report is left.
+    /// Only the acknowledgement of its result is missing.
     has_ended: bool,
 }
 
@@ -121,16 +117,16 @@ pub(crate) struct Worker {
     sent_heartbeats: BTreeMap<u64, u64>,
     heartbeat_interval: Duration,
     lease_end: watch::Sender<u64>,
-    known: BTreeMap<Run, Known>,
+    attempts: BTreeMap<AttemptId, AttemptState>,
     /// Tasks that wait for a slot, and since when.
-    waiting: VecDeque<(Run, Spec, Instant)>,
+    waiting: VecDeque<(AttemptId, Spec, Instant)>,
     reports: mpsc::Receiver<Report>,
     /// Reports that no master has acknowledged, with their numbers.
     unacknowledged: VecDeque<(u64, Report)>,
     /// How many of them were sent on this connection.
     sent: usize,
     last_report: u64,
-    /// When the worker returns the tasks that still run, once it was told to stop.
+    /// During shutdown, when the worker stops and returns the tasks that still run.
     drain_end: Option<Instant>,
 }
 
@@ -139,12 +135,12 @@ impl Worker {
     pub(crate) fn new(config: Config, chassis: &Chassis) -> (Self, Arc<Mutex<View>>) {
         let view = Arc::new(Mutex::new(View { slots: config.slots, ..View::default() }));
         let (reporter, reports) = mpsc::channel(config.slots as usize);
-        // No task begins before a master has told the length of the lease.
+        // No task starts before a master has granted a lease.
         let lease_end = watch::Sender::new(0);
         let runner = Arc::new(Runner {
             worker: config.name.clone(),
             limits: config.limits.clone(),
-            shims: Guardians::default(),
+            shims: ShimPool::default(),
             lease_end: lease_end.subscribe(),
             reporter,
         });
@@ -159,9 +155,9 @@ impl Worker {
             is_ready: watch::Sender::default(),
             heartbeats: 0,
             sent_heartbeats: BTreeMap::new(),
-            heartbeat_interval: FIRST_INTERVAL,
+            heartbeat_interval: INITIAL_HEARTBEAT_INTERVAL,
             lease_end,
-            known: BTreeMap::new(),
+            attempts: BTreeMap::new(),
             waiting: VecDeque::new(),
             reports,
             unacknowledged: VecDeque::new(),
@@ -187,56 +183,57 @@ impl Worker {
                 }
                 Err(error) => {
                     let file = path.display();
-                    warn!(%file, %error, "after a crash, tasks wait for the end of the lease");
+                    warn!(%file, %error, "after a crash, tasks wait for the lease to expire");
                 }
             }
         }
-        let (mut backoff, mut next, mut last_chance) = (FIRST_BACKOFF, 0, None);
+        let (mut backoff, mut delay) = (RECONNECT_BACKOFF, Duration::ZERO);
+        let (mut next, mut flush_deadline) = (0, None);
         loop {
-            let is_idle = self.known.values().all(|known| known.has_ended);
+            let is_idle = self.attempts.values().all(|state| state.has_ended);
             if is_idle && shutdown.is_requested() {
-                let end = *last_chance.get_or_insert_with(|| Instant::now() + FAREWELL);
-                if self.known.is_empty() || end <= Instant::now() {
+                let end = *flush_deadline.get_or_insert_with(|| Instant::now() + FLUSH_TIMEOUT);
+                if self.attempts.is_empty() || end <= Instant::now() {
                     break;
                 }
             }
             let master = self.config.masters[next % self.config.masters.len()].clone();
             match connect(&connector, &master, &self.config.token, CONNECT_DEADLINE).await {
-                Ok(Link::Ours(sender, messages)) => {
-                    self.show(|view| view.master = Some(master.clone()));
+                Ok(MasterConnection::Native(sender, messages)) => {
+                    self.update_view(|view| view.master = Some(master.clone()));
                     self.is_ready.send_replace(true);
                     let started = Instant::now();
                     match self.serve(&sender, messages, &mut shutdown).await {
                         Ok(()) => break,
                         Err(error) => warn!(master, error = format!("{error:#}"), "disconnected"),
                     }
-                    self.show(|view| view.master = None);
+                    self.update_view(|view| view.master = None);
                     self.is_ready.send_replace(false);
-                    if started.elapsed() > backoff {
-                        backoff = FIRST_BACKOFF;
+                    if started.elapsed() > delay {
+                        backoff.reset();
                     }
                 }
-                Ok(Link::Old(commands)) => {
+                Ok(MasterConnection::Legacy(commands)) => {
                     self.is_ready.send_replace(true);
-                    self.obey_old_master(commands, &mut shutdown).await;
+                    self.serve_legacy_master(commands, &mut shutdown).await;
                     self.is_ready.send_replace(false);
                 }
                 Err(error) => warn!(error = format!("{error:#}"), "no connection to a master"),
             }
             next += 1;
-            self.pause(backoff, &mut shutdown).await;
-            backoff = (2 * backoff).min(LONGEST_BACKOFF);
+            delay = backoff.next_delay();
+            self.wait_to_reconnect(delay, &mut shutdown).await;
         }
         Ok(())
     }
 
-    /// Waits before the next connection, and keeps the reports that come meanwhile.
-    async fn pause(&mut self, backoff: Duration, shutdown: &mut Shutdown) {
-        let end = Instant::now() + backoff;
+    /// Waits before the next connection, and buffers the reports that arrive meanwhile.
+    async fn wait_to_reconnect(&mut self, delay: Duration, shutdown: &mut Shutdown) {
+        let end = Instant::now() + delay;
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(end) => return,
-                () = shutdown.requested(), if self.known.is_empty() => return,
+                () = shutdown.requested(), if self.attempts.is_empty() => return,
                 Some(report) = self.reports.recv(), if self.unacknowledged.len() < REPORT_LIMIT => {
                     self.add_report(report);
                 }
@@ -254,21 +251,23 @@ impl Worker {
         self.sent = 0;
         let mut heartbeat = tokio::time::interval(self.heartbeat_interval);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first message must have one.
+        // The first message must contain a heartbeat.
         let mut is_heartbeat_due = true;
         let mut next_reports = Instant::now();
         loop {
             let drain_end = self.drain_end.unwrap_or_else(Instant::now);
-            // Further reports gather while the master writes the last ones down.
+            // Further reports are batched while the master commits the previous ones.
             let has_reports = self.sent == 0 && !self.unacknowledged.is_empty();
             let has_enough = self.waiting.len() >= self.config.slots as usize;
             let is_report_due = !has_enough || next_reports <= Instant::now();
-            let has_news = is_heartbeat_due || (has_reports && is_report_due);
+            let has_message = is_heartbeat_due || (has_reports && is_report_due);
             let first = self.waiting.front();
-            let patience_end = first.map_or_else(Instant::now, |(.., since)| *since + PATIENCE);
+            let prefetch_deadline =
+                first.map_or_else(Instant::now, |(.., since)| *since + PREFETCH_TIMEOUT);
             tokio::select! {
                 message = messages.next() => {
-                    if self.handle(message.context("the master has closed it")??).await? {
+                    let message = message.context("the master has closed the connection")??;
+                    if self.handle(message).await? {
                         heartbeat = tokio::time::interval(self.heartbeat_interval);
                     }
                 }
@@ -276,38 +275,39 @@ impl Worker {
                     self.add_report(report);
                 }
                 _ = heartbeat.tick() => is_heartbeat_due = true,
-                permit = sender.reserve(), if has_news => {
+                permit = sender.reserve(), if has_message => {
                     permit?.send(self.next_message(std::mem::take(&mut is_heartbeat_due)));
-                    next_reports = Instant::now() + GATHERING;
+                    next_reports = Instant::now() + BATCH_DELAY;
                 }
                 () = tokio::time::sleep_until(next_reports), if has_reports && !is_report_due => (),
-                () = tokio::time::sleep_until(patience_end), if !self.waiting.is_empty() => {
-                    self.return_first();
+                () = tokio::time::sleep_until(prefetch_deadline), if !self.waiting.is_empty() => {
+                    self.return_prefetched();
                 }
                 () = shutdown.requested(), if self.drain_end.is_none() => {
-                    info!(tasks = self.known.len(), "draining");
+                    info!(tasks = self.attempts.len(), "draining");
                     is_heartbeat_due = true;
-                    self.show(|view| view.is_draining = true);
+                    self.update_view(|view| view.is_draining = true);
                     self.drain_end = Some(Instant::now() + self.config.drain);
                     while !self.waiting.is_empty() {
-                        self.return_first();
+                        self.return_prefetched();
                     }
                 }
                 () = tokio::time::sleep_until(drain_end), if self.drain_end.is_some() => {
-                    let tasks = self.known.len();
+                    let tasks = self.attempts.len();
                     warn!(tasks, "still running: another worker runs them again");
-                    self.known.values().for_each(|known| _ = known.wish.send(Wish::Return));
+                    for state in self.attempts.values() {
+                        let _ = state.stop_mode.send(StopMode::Requeue);
+                    }
                     self.drain_end = Some(Instant::now() + self.config.drain);
                 }
             }
-            if self.drain_end.is_some() && self.known.is_empty() {
+            if self.drain_end.is_some() && self.attempts.is_empty() {
                 return self.leave(sender, messages).await;
             }
         }
     }
 
-    /// Tells the master that this worker is gone, so that it need not wait for the end of the
-    /// lease.
+    /// Ends the session, so that the master need not wait for the lease to expire.
     async fn leave(
         &mut self,
         sender: &mpsc::Sender<Outgoing>,
@@ -316,24 +316,26 @@ impl Worker {
         self.ended_sessions.push(self.session.clone());
         sender.send(self.next_message(true)).await?;
         let number = self.heartbeats;
-        let is_answer = |message: &Incoming| message.renewed.is_some_and(|(it, _)| it == number);
+        let is_response =
+            |message: &Incoming| message.renewal.is_some_and(|it| it.heartbeat == number);
         while let Some(message) = messages.next().await
-            && !is_answer(&message?)
+            && !is_response(&message?)
         {}
         Ok(())
     }
 
-    /// Forgets everything about the last session, whose lease has ended.
+    /// Drops the state of the session whose lease has expired, and starts a new one.
     async fn start_session(&mut self) {
-        for run in self.known.keys().copied().collect::<Vec<_>>() {
-            self.lose(run);
+        for attempt_id in self.attempts.keys().copied().collect::<Vec<_>>() {
+            self.lose(attempt_id);
         }
-        while !self.known.is_empty()
+        while !self.attempts.is_empty()
             && let Some(report) = self.reports.recv().await
         {
             self.add_report(report);
         }
-        self.events.tell("lost the lease: its tasks run elsewhere, and a new session begins");
+        self.events
+            .tell("the lease has expired: the tasks run elsewhere, and a new session starts");
         self.unacknowledged.clear();
         self.ended_sessions.push(std::mem::replace(&mut self.session, chassis::secret()));
         self.write_session();
@@ -346,7 +348,7 @@ impl Worker {
         if let Some(file) = &self.session_file
             && let Err(error) = file.write(&self.session)
         {
-            warn!(%error, "the session is not written");
+            warn!(%error, "cannot write the session file");
         }
     }
 
@@ -359,8 +361,8 @@ impl Worker {
                 worker: self.config.name.clone(),
                 labels: self.config.labels.clone(),
                 slots: if self.drain_end.is_some() { 0 } else { self.config.slots },
-                is_old: false,
-                runs: self.known.keys().copied().collect::<BTreeSet<_>>(),
+                is_legacy: false,
+                attempt_ids: self.attempts.keys().copied().collect::<BTreeSet<_>>(),
                 number: self.heartbeats,
                 ended_sessions: self.ended_sessions.clone(),
             }
@@ -371,7 +373,7 @@ impl Worker {
             self.sent += 1;
             message.last_report = *number;
             message.reports.push(report.clone());
-            if let News::Output(_, chunk) = &report.news {
+            if let ReportKind::Output(_, chunk) = &report.kind {
                 bytes += chunk.data.len();
             }
             if bytes >= MESSAGE_BYTES {
@@ -381,136 +383,142 @@ impl Worker {
         message
     }
 
-    /// Handles a message of the master. Returns whether the interval of heartbeats has changed.
+    /// Handles a message of the master. Returns whether the heartbeat interval has changed.
     async fn handle(&mut self, message: Incoming) -> anyhow::Result<bool> {
         while let Some((number, _)) = self.unacknowledged.front()
             && *number <= message.acknowledged
         {
             self.sent -= 1;
-            if let Some((_, Report { run, news: News::End(_) })) = self.unacknowledged.pop_front() {
-                self.known.remove(&run);
+            if let Some((_, Report { attempt_id, kind: ReportKind::Finished(_) })) =
+                self.unacknowledged.pop_front()
+            {
+                self.attempts.remove(&attempt_id);
             }
         }
-        for run in message.cancelled {
-            if let Some(known) = self.known.get(&run) {
-                known.wish.send_replace(Wish::Cancel);
+        for attempt_id in message.cancelled {
+            if let Some(state) = self.attempts.get(&attempt_id) {
+                state.stop_mode.send_replace(StopMode::Cancel);
             }
-            if self.stop_waiting(run) {
-                let end = End { cancelled: true, ..End::default() };
-                self.add_report(Report { run, news: News::End(end) });
+            if self.stop_waiting(attempt_id) {
+                let result = AttemptResult { cancelled: true, ..AttemptResult::default() };
+                self.add_report(Report { attempt_id, kind: ReportKind::Finished(result) });
             }
         }
-        for run in message.lost {
-            self.lose(run);
+        for attempt_id in message.lost {
+            self.lose(attempt_id);
         }
         let mut is_changed = false;
-        if let Some((number, lease_ms)) = message.renewed {
+        if let Some(Renewal { heartbeat: number, lease_ms }) = message.renewal {
             if lease_ms == 0 {
                 self.start_session().await;
-                // On this connection there may be more answers to the last session.
-                bail!("the lease has ended");
+                // More responses for the old session may follow on this connection.
+                bail!("the lease has expired");
             }
             self.ended_sessions.clear();
             let sent = self.sent_heartbeats.remove(&number);
             self.sent_heartbeats.retain(|&other, _| other > number);
-            self.show(|view| view.heartbeats += 1);
+            self.update_view(|view| view.heartbeats += 1);
             if let Some(sent) = sent {
                 self.lease_end.send_replace(sent + lease_ms);
             }
-            let interval = heartbeat_interval(Duration::from_millis(lease_ms));
+            let interval = Heartbeat::interval(Duration::from_millis(lease_ms));
             is_changed = std::mem::replace(&mut self.heartbeat_interval, interval) != interval;
         }
-        for (run, spec) in message.assignments {
-            self.start(run, spec);
+        for (attempt_id, spec) in message.assignments {
+            self.start(attempt_id, spec);
         }
         Ok(is_changed)
     }
 
-    /// Returns whether the attempt has waited until now.
-    fn stop_waiting(&mut self, run: Run) -> bool {
+    /// Removes an attempt from those that wait for a slot. Returns whether it was among them.
+    fn stop_waiting(&mut self, attempt_id: AttemptId) -> bool {
         let before = self.waiting.len();
-        self.waiting.retain(|(other, ..)| *other != run);
+        self.waiting.retain(|(other, ..)| *other != attempt_id);
         self.waiting.len() < before
     }
 
-    /// Returns the task that has waited longest.
-    fn return_first(&mut self) {
-        if let Some((run, ..)) = self.waiting.pop_front() {
+    /// Returns the oldest prefetched task to the master.
+    fn return_prefetched(&mut self) {
+        if let Some((attempt_id, ..)) = self.waiting.pop_front() {
             let reason = "its worker was busy".into();
-            let end = End { returned: true, reason, ..End::default() };
-            self.add_report(Report { run, news: News::End(end) });
+            let result = AttemptResult { requeue: true, reason, ..AttemptResult::default() };
+            self.add_report(Report { attempt_id, kind: ReportKind::Finished(result) });
         }
     }
 
-    fn lose(&mut self, run: Run) {
-        if self.stop_waiting(run) {
-            self.known.remove(&run);
+    fn lose(&mut self, attempt_id: AttemptId) {
+        if self.stop_waiting(attempt_id) {
+            self.attempts.remove(&attempt_id);
         }
-        if let Some(known) = self.known.get_mut(&run) {
-            known.is_lost = true;
-            known.wish.send_replace(Wish::Kill);
+        if let Some(state) = self.attempts.get_mut(&attempt_id) {
+            state.is_lost = true;
+            state.stop_mode.send_replace(StopMode::Kill);
         }
         // If it has ended already, nothing else removes it.
-        if self.known.get(&run).is_some_and(|known| known.has_ended) {
-            self.known.remove(&run);
+        if self.attempts.get(&attempt_id).is_some_and(|state| state.has_ended) {
+            self.attempts.remove(&attempt_id);
         }
     }
 
-    fn start(&mut self, run: Run, spec: Spec) {
-        // A master repeats an order that may have been lost.
-        if self.known.contains_key(&run) {
+    fn start(&mut self, attempt_id: AttemptId, spec: Spec) {
+        // A master repeats an assignment that may have been lost.
+        if self.attempts.contains_key(&attempt_id) {
             return;
         }
-        let wish = watch::Sender::new(Wish::Run);
-        self.known.insert(run, Known { wish, is_lost: false, has_ended: false });
-        self.waiting.push_back((run, spec, Instant::now()));
+        let stop_mode = watch::Sender::new(StopMode::KeepRunning);
+        let state = AttemptState { stop_mode, is_lost: false, has_ended: false };
+        self.attempts.insert(attempt_id, state);
+        self.waiting.push_back((attempt_id, spec, Instant::now()));
         self.fill_slots();
     }
 
     /// Runs waiting tasks while there are free slots.
     fn fill_slots(&mut self) {
-        let unfinished = self.known.values().filter(|known| !known.has_ended).count();
+        let unfinished = self.attempts.values().filter(|state| !state.has_ended).count();
         let running = unfinished - self.waiting.len();
         let free = (self.config.slots as usize).saturating_sub(running);
-        for (run, spec, _) in self.waiting.drain(..free.min(self.waiting.len())) {
-            let wish = self.known[&run].wish.subscribe();
-            tokio::spawn(self.runner.clone().run(run, spec, wish));
-            let (Run { task, attempt }, started) = (run, now_ms());
-            let seen = Seen { task, attempt, started, ended: None, exit_code: None };
-            self.view.lock().expect("no holder panics").running.push(seen);
+        for (attempt_id, spec, _) in self.waiting.drain(..free.min(self.waiting.len())) {
+            let stop_mode = self.attempts[&attempt_id].stop_mode.subscribe();
+            tokio::spawn(self.runner.clone().run(attempt_id, spec, stop_mode));
+            let (AttemptId { task, attempt }, started) = (attempt_id, now_ms());
+            let attempt_view = AttemptView { task, attempt, started, ended: None, exit_code: None };
+            self.view.lock().expect("no holder panics").running.push(attempt_view);
         }
     }
 
     fn add_report(&mut self, report: Report) {
-        let run = report.run;
-        if let News::End(end) = &report.news {
-            self.show_end(run, end);
-            if let Some(known) = self.known.get_mut(&run) {
-                known.has_ended = true;
+        let attempt_id = report.attempt_id;
+        if let ReportKind::Finished(result) = &report.kind {
+            self.move_to_history(attempt_id, result);
+            if let Some(state) = self.attempts.get_mut(&attempt_id) {
+                state.has_ended = true;
             }
         }
-        match self.known.get(&run) {
-            Some(Known { is_lost: false, .. }) => {
+        match self.attempts.get(&attempt_id) {
+            Some(AttemptState { is_lost: false, .. }) => {
                 self.last_report += 1;
                 self.unacknowledged.push_back((self.last_report, report));
             }
-            Some(_) if matches!(report.news, News::End(_)) => _ = self.known.remove(&run),
+            Some(_) if matches!(report.kind, ReportKind::Finished(_)) => {
+                self.attempts.remove(&attempt_id);
+            }
             Some(_) | None => (),
         }
         self.fill_slots();
     }
 
-    fn show(&self, change: impl FnOnce(&mut View)) {
+    fn update_view(&self, change: impl FnOnce(&mut View)) {
         change(&mut self.view.lock().expect("no holder panics"));
     }
 
-    fn show_end(&self, run: Run, end: &End) {
-        self.show(|view| {
-            let is_it = |seen: &Seen| (seen.task, seen.attempt) == (run.task, run.attempt);
-            let Some(index) = view.running.iter().position(is_it) else { return };
-            let seen = view.running.remove(index);
-            let (ended, exit_code) = (Some(now_ms()), end.exit_code);
-            view.history.push_back(Seen { ended, exit_code, ..seen });
+    fn move_to_history(&self, attempt_id: AttemptId, result: &AttemptResult) {
+        self.update_view(|view| {
+            let is_same =
+                |it: &AttemptView| AttemptId { task: it.task, attempt: it.attempt } == attempt_id;
+            let Some(index) = view.running.iter().position(is_same) else { return };
+            let attempt_view = view.running.remove(index);
+            let (ended, exit_code) = (Some(now_ms()), result.exit_code);
+            view.history.push_back(AttemptView { ended, exit_code, ..attempt_view });
             if view.history.len() > HISTORY_LIMIT {
                 view.history.pop_front();
             }

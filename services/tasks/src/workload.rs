@@ -1,5 +1,5 @@
-//! What `ensemble test tasks` does: clients submit tasks and wait for them. An attempt holds a
-//! lock while any of its processes lives, and so notices another one.
+//! The fault test `ensemble test tasks`: clients submit tasks and wait for them. An attempt holds a
+//! file lock while any of its processes lives, and so detects an overlapping attempt.
 
 mod bugs;
 
@@ -17,34 +17,34 @@ use crate::access::TokenSource;
 use crate::client;
 use crate::task::{Filter, Labels, Spec, Task};
 
-/// The exit code of an attempt that finds another one of its task.
-const OVERLAP: i32 = 99;
+/// The exit code of an attempt that overlaps another one of its task.
+const OVERLAP_EXIT_CODE: i32 = 99;
 /// Without `flock`, which exits with 1 if the file is locked, nothing is checked.
 const COMMAND: &str = "
     lock=${TMPDIR:-/tmp}/ensemble-$RUN-$TASK_ID
     exec 9>$lock; flock -n 9; [ $? -ne 1 ] || exit 99
-    echo attempt $TASK_ATTEMPT; sleep $PAUSE; rm -f $lock";
-/// The same for `cmd.exe`, which cannot write to a file that is open. It pings once a second.
+    echo attempt $TASK_ATTEMPT; sleep $SECONDS_TO_RUN; rm -f $lock";
+/// The same for `cmd.exe`, which cannot write to a file that is open. It pings once per second.
 const CMD_COMMAND: &str = concat!(
     r#"(ping -n %PINGS% 127.0.0.1 >"%TEMP%\ensemble-%RUN%-%TASK_ID%" || if errorlevel 1 exit 99)"#,
     r#" & del "%TEMP%\ensemble-%RUN%-%TASK_ID%""#,
 );
-/// The label of all tasks of a proof.
-const RUN: &str = "test";
+/// The label that identifies the tasks of one test run.
+const RUN_LABEL: &str = "test";
 /// The label with the name of a task.
-const NAME: &str = "name";
-/// A worker that was lost keeps its tasks for some time.
-const PATIENCE: Duration = Duration::from_secs(90);
+const NAME_LABEL: &str = "name";
+/// The time for all tasks to finish. It includes the lease of a lost worker.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1_000;
 
-/// The proof of the job runner.
+/// The fault test of the job runner.
 pub static WORKLOAD: Workload = Workload {
     system: "tasks",
     about: "Clients submit tasks and wait for them. In the end, the state of each task is read.",
     client: |client| Box::pin(submit(client)),
     finish: Some(|client| Box::pin(read_all(client))),
-    judge: |history| vec![ends_once(history), runs_alone(history)],
+    judge: |history| vec![check_ends_once(history), check_no_overlap(history)],
     faults: NemesisConfig {
         at_once: |nodes| nodes / 2,
         // A master.
@@ -68,12 +68,12 @@ async fn submit(mut client: Client) -> Result<(), Failure> {
             break;
         }
         let name = format!("{}.{number}", client.number);
-        let pairs = [(RUN, client.run()), (NAME, &name)];
+        let pairs = [(RUN_LABEL, client.run()), (NAME_LABEL, &name)];
         let labels = pairs.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
         // Some outlive the lease of a lost worker, if TASKS_LEASE_MS=1000.
-        let (pause, pings) =
+        let (seconds, pings) =
             if client.random.random_bool(0.02) { ("2", "3") } else { ("0.02", "1") };
-        let env = [("RUN", client.run()), ("PAUSE", pause), ("PINGS", pings)];
+        let env = [("RUN", client.run()), ("SECONDS_TO_RUN", seconds), ("PINGS", pings)];
         let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let spec = Spec { cmd: command.to_owned(), labels, env, ..Spec::default() };
         let call = client.begin("submit", json!({ "task": name }));
@@ -86,8 +86,8 @@ async fn submit(mut client: Client) -> Result<(), Failure> {
         };
         call.answered(json!({ "id": id }));
         let call = client.begin("wait", json!({ "id": id }));
-        match timeout(client.deadline(), end(&tasks, id)).await {
-            Ok(Ok(task)) if task.state.is_final() => call.answered(shown(&task)),
+        match timeout(client.deadline(), wait_until_finished(&tasks, id)).await {
+            Ok(Ok(task)) if task.state.is_final() => call.answered(task_json(&task)),
             Ok(Err(error)) => call.failed(error),
             Ok(Ok(_)) | Err(_) => call.failed("it has not ended in time"),
         }
@@ -95,25 +95,25 @@ async fn submit(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits until a task has ended.
-async fn end(tasks: &client::Client, id: i64) -> Result<Task, CallError> {
+/// Waits until a task has finished.
+async fn wait_until_finished(tasks: &client::Client, id: i64) -> Result<Task, CallError> {
     let mut events = tasks.follow(id, 0, false);
     while events.next().await?.is_some() {}
     Ok(tasks.show(id).await?.task)
 }
 
-fn shown(task: &Task) -> Value {
+fn task_json(task: &Task) -> Value {
     let Task { id, state, attempt, exit_code, reason, .. } = task;
-    let name = task.spec.labels.get(NAME);
+    let name = task.spec.labels.get(NAME_LABEL);
     json!({ "id": id, "task": name, "state": state, "attempt": attempt, "exit_code": exit_code,
             "reason": reason })
 }
 
-/// Waits until all tasks have ended, and reads them.
+/// Waits until all tasks have finished, and reads them.
 async fn read_all(client: Client) -> Result<(), Failure> {
-    let tasks = connect(&client, PATIENCE)?;
-    let labels = Labels::from([(RUN.to_owned(), client.run().to_owned())]);
-    let until = Instant::now() + PATIENCE;
+    let tasks = connect(&client, FINISH_TIMEOUT)?;
+    let labels = Labels::from([(RUN_LABEL.to_owned(), client.run().to_owned())]);
+    let until = Instant::now() + FINISH_TIMEOUT;
     loop {
         let (mut all, mut before) = (Vec::new(), 0);
         let filter = Filter { labels: labels.clone(), ..Filter::default() };
@@ -121,7 +121,7 @@ async fn read_all(client: Client) -> Result<(), Failure> {
             && let Some(last) = page.last()
         {
             before = last.id;
-            all.extend(page.iter().map(|task| (task.state, shown(task))));
+            all.extend(page.iter().map(|task| (task.state, task_json(task))));
         }
         if all.iter().all(|(state, _)| state.is_final()) || until <= Instant::now() {
             for (_, task) in all {
@@ -137,41 +137,41 @@ fn name(task: &Value) -> &str {
     task["task"].as_str().unwrap_or_default()
 }
 
-/// The call that submitted a task.
+/// Returns the index of the call that submitted a task.
 fn submitted(history: &History, name: &str) -> Option<usize> {
-    history.of("submit").find(|(_, call)| self::name(&call.input) == name).map(|(place, _)| place)
+    history.of("submit").find(|(_, call)| self::name(&call.input) == name).map(|(index, _)| index)
 }
 
-fn ends_once(history: &History) -> CheckResult {
+fn check_ends_once(history: &History) -> CheckResult {
     let (mut last, mut names) = (BTreeMap::new(), BTreeMap::new());
     let mut twice = None;
-    for (place, _, task) in history.answered("read") {
-        last.insert(task["id"].as_i64(), (place, task));
+    for (index, _, task) in history.answered("read") {
+        last.insert(task["id"].as_i64(), (index, task));
         let name = name(task);
-        if let Some(other) = names.insert(name, place) {
+        if let Some(other) = names.insert(name, index) {
             twice.get_or_insert_with(|| {
-                let reason = format!("task {name} was submitted once, and there are two of it");
-                let calls = submitted(history, name).into_iter().chain([other, place]).collect();
+                let reason = format!("task {name} was submitted once, and exists twice");
+                let calls = submitted(history, name).into_iter().chain([other, index]).collect();
                 Violation { reason, calls }
             });
         }
     }
-    let submitted = history.answered("submit").find_map(|(place, call, answer)| {
+    let submitted = history.answered("submit").find_map(|(index, call, response)| {
         let violation = |reason, calls| Some(Violation { reason, calls });
-        let (id, name) = (answer["id"].as_i64(), name(&call.input));
+        let (id, name) = (response["id"].as_i64(), name(&call.input));
         let Some((read, task)) = last.get(&id).filter(|(_, task)| self::name(task) == name) else {
-            return violation(format!("task {name} was accepted, and is gone"), vec![place]);
+            return violation(format!("task {name} was accepted, and is gone"), vec![index]);
         };
         let (state, reason) = (&task["state"], &task["reason"]);
-        let is_right = state == "succeeded" || task["exit_code"] == OVERLAP;
+        let has_succeeded = state == "succeeded" || task["exit_code"] == OVERLAP_EXIT_CODE;
         let reason = format!("task {name} did not succeed: {state}, {reason}");
-        if is_right { None } else { violation(reason, vec![place, *read]) }
+        if has_succeeded { None } else { violation(reason, vec![index, *read]) }
     });
     let ended = || {
-        history.answered("wait").find_map(|(place, _, before)| {
+        history.answered("wait").find_map(|(index, _, before)| {
             let (read, after) = last.get(&before["id"].as_i64())?;
             let reason = format!("task {} had ended, and ended again", name(before));
-            (before != *after).then(|| Violation { reason, calls: vec![place, *read] })
+            (before != *after).then(|| Violation { reason, calls: vec![index, *read] })
         })
     };
     let title = "Every accepted task succeeds, and ends once";
@@ -179,13 +179,13 @@ fn ends_once(history: &History) -> CheckResult {
     CheckResult::new("tasks/end-once", title, last.len(), violation)
 }
 
-fn runs_alone(history: &History) -> CheckResult {
+fn check_no_overlap(history: &History) -> CheckResult {
     let read: Vec<_> = history.answered("read").collect();
-    let overlap = read.iter().find(|(_, _, task)| task["exit_code"] == OVERLAP);
-    let violation = overlap.map(|(place, _, task)| {
+    let overlap = read.iter().find(|(_, _, task)| task["exit_code"] == OVERLAP_EXIT_CODE);
+    let violation = overlap.map(|(index, _, task)| {
         let name = name(task);
-        let reason = format!("an attempt of task {name} began before the last one had ended");
-        Violation { reason, calls: submitted(history, name).into_iter().chain([*place]).collect() }
+        let reason = format!("an attempt of task {name} started before the previous one had ended");
+        Violation { reason, calls: submitted(history, name).into_iter().chain([*index]).collect() }
     });
     let title = "No two attempts of a task run at the same time";
     CheckResult::new("tasks/one-attempt", title, read.len(), violation)

@@ -1,4 +1,4 @@
 #!/bin/sh
-# Runs a master for which a file that may not grow is like a full disk, instead of a deadly signal.
+# Runs a master that ignores SIGXFSZ, so that a file size limit acts like a full disk.
 trap '' XFSZ
 exec "$MASTER"

@@ -12,23 +12,23 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Longer than anything here takes.
 const DEADLINE: Duration = Duration::from_secs(120);
-/// Each look at the queue takes processor time from the workers.
+/// Each poll of the queue takes CPU time from the workers.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct Cluster {
-    pub(super) folder: TempDir,
+    pub(super) directory: TempDir,
     pub(super) processes: Vec<Process>,
     pub(super) client: TaskServiceClient<Channel>,
 }
 
 impl Cluster {
-    pub(super) fn folder() -> anyhow::Result<TempDir> {
-        let folder = env!("CARGO_TARGET_TMPDIR");
-        Ok(tempfile::Builder::new().prefix("bench-tasks-").tempdir_in(folder)?)
+    pub(super) fn directory() -> anyhow::Result<TempDir> {
+        let directory = env!("CARGO_TARGET_TMPDIR");
+        Ok(tempfile::Builder::new().prefix("bench-tasks-").tempdir_in(directory)?)
     }
 
-    /// Starts a master on the database in this folder, and so many workers.
-    pub(super) async fn start(folder: TempDir, workers: usize) -> anyhow::Result<Self> {
+    /// Starts a master on the database in this directory, and this many workers.
+    pub(super) async fn start(directory: TempDir, workers: usize) -> anyhow::Result<Self> {
         let [address, rest_address] = free_addresses();
         let mut command = Command::new(env!("CARGO_BIN_EXE_task-master"));
         command
@@ -36,7 +36,7 @@ impl Cluster {
             .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
             .env("TASKS_ADDRESS", address.to_string());
         command.env("TASKS_REST_ADDRESS", rest_address.to_string());
-        command.env("TASKS_DATABASE", folder.path().join("tasks.db"));
+        command.env("TASKS_DATABASE", directory.path().join("tasks.db"));
         let mut master = Process::start("task-master", command)?;
         master.serving(address, POLL_INTERVAL).await?;
         let mut processes = vec![master];
@@ -49,14 +49,14 @@ impl Cluster {
                 .env("TASKS_ID", number.to_string());
             command.env("TASKS_ADDRESS", own.to_string());
             command.env("TASKS_MASTERS", address.to_string());
-            command.env("TMPDIR", folder.path());
+            command.env("TMPDIR", directory.path());
             let mut worker = Process::start("task-worker", command)?;
             worker.serving(own, POLL_INTERVAL).await?;
             processes.push(worker);
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
         let client = TaskServiceClient::new(endpoint.connect_lazy());
-        let cluster = Self { folder, processes, client };
+        let cluster = Self { directory, processes, client };
         cluster.until_connected(workers).await?;
         Ok(cluster)
     }
@@ -66,7 +66,7 @@ impl Cluster {
         loop {
             let mut client = self.client.clone();
             let known = client.list_workers(pb::ListWorkersRequest {}).await?.into_inner();
-            // Workers that were killed stay until their leases end.
+            // Workers that were killed stay until their leases expire.
             if known.workers.len() >= workers {
                 return Ok(());
             }
@@ -75,11 +75,11 @@ impl Cluster {
         }
     }
 
-    /// Ends the processes, and starts others on the same database.
+    /// Kills the processes, and starts others on the same database.
     pub(super) async fn restart(self, workers: usize) -> anyhow::Result<Self> {
-        let Self { folder, processes, .. } = self;
+        let Self { directory, processes, .. } = self;
         drop(processes);
-        Self::start(folder, workers).await
+        Self::start(directory, workers).await
     }
 
     /// Waits until there are no tasks in this state.

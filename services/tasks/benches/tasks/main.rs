@@ -1,4 +1,4 @@
-//! Measures the job runner beside Celery with Redis, and Dask.
+//! Benchmarks the job runner against Celery with Redis, and Dask.
 
 mod cluster;
 mod parts;
@@ -27,7 +27,7 @@ struct Cli {
     redis: PathBuf,
 }
 
-/// What can be measured.
+/// The parts of the benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
     /// The memory of a master and two workers, idle
@@ -38,7 +38,7 @@ enum Part {
     Submit,
     /// Tasks per second that run `true` in a shell
     Shell,
-    /// The master with a million tasks that have ended
+    /// The master with a million finished tasks
     Large,
 }
 

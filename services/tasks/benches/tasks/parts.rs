@@ -1,4 +1,4 @@
-//! What is measured, each with its goals.
+//! The parts of the benchmark, each with its goals.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use crate::peers::Peers;
 const CLIENTS: usize = 64;
 
 pub(super) async fn memory() -> anyhow::Result<Section> {
-    let cluster = Cluster::start(Cluster::folder()?, 2).await?;
+    let cluster = Cluster::start(Cluster::directory()?, 2).await?;
     let mut total = 0.0;
     for process in &cluster.processes {
         total += usage::memory(process.pid())?.resident;
@@ -30,10 +30,10 @@ pub(super) async fn memory() -> anyhow::Result<Section> {
 }
 
 pub(super) async fn latency(quick: bool) -> anyhow::Result<Section> {
-    let cluster = Cluster::start(Cluster::folder()?, 1).await?;
+    let cluster = Cluster::start(Cluster::directory()?, 1).await?;
     let (mut client, mut taken) = (cluster.client.clone(), Vec::new());
     for _ in 0..if quick { 5 } else { 50 } {
-        // An idle system: nothing of the last task is under way.
+        // Lets the system become idle after the previous task.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let started = Instant::now();
         let id = client.submit(shell_command("echo hello")).await?.into_inner().id;
@@ -61,7 +61,7 @@ fn appends(length: Duration) -> anyhow::Result<f64> {
     Ok(f64::from(count) / started.elapsed().as_secs_f64())
 }
 
-/// Submissions per second by clients that each wait for their answers.
+/// Submissions per second by clients that each have one request in flight.
 async fn submit(cluster: &Cluster, length: Duration) -> anyhow::Result<f64> {
     let mut clients = JoinSet::new();
     let end = Instant::now() + length;
@@ -84,7 +84,7 @@ async fn submit(cluster: &Cluster, length: Duration) -> anyhow::Result<f64> {
 
 pub(super) async fn submissions(quick: bool) -> anyhow::Result<Section> {
     let length = Duration::from_millis(if quick { 300 } else { 3_000 });
-    let cluster = Cluster::start(Cluster::folder()?, 0).await?;
+    let cluster = Cluster::start(Cluster::directory()?, 0).await?;
     let (mut ours, mut disk) = (Vec::new(), Vec::new());
     for _ in 0..3 {
         disk.push(appends(length / 3)?);
@@ -123,7 +123,7 @@ pub(super) async fn shell(peers: &Peers, quick: bool) -> anyhow::Result<Section>
     let (rounds, count) = if quick { (1, 500) } else { (3, 5_000) };
     let (mut ours, mut celery, mut dask) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
-        let cluster = Cluster::start(Cluster::folder()?, 2).await?;
+        let cluster = Cluster::start(Cluster::directory()?, 2).await?;
         run_tasks(&cluster, CLIENTS).await?;
         ours.push(run_tasks(&cluster, count).await?);
         drop(cluster);
@@ -146,9 +146,9 @@ pub(super) async fn shell(peers: &Peers, quick: bool) -> anyhow::Result<Section>
 }
 
 /// Fills the database with tasks that have succeeded, as if they had run during the last day.
-async fn fill(folder: &std::path::Path, count: u64) -> anyhow::Result<()> {
+async fn fill(directory: &std::path::Path, count: u64) -> anyhow::Result<()> {
     sqlx::any::install_default_drivers();
-    let url = format!("sqlite:{}/tasks.db", folder.display());
+    let url = format!("sqlite:{}/tasks.db", directory.display());
     let mut database = sqlx::AnyConnection::connect(&url).await?;
     let fill = "INSERT INTO tasks (state, target, priority, run_at, pending, parent, schedule, key,
                     spec, created_at, attempt, worker, started_at, finished_at, exit_code)
@@ -166,10 +166,10 @@ pub(super) async fn large(quick: bool) -> anyhow::Result<Section> {
     let length = Duration::from_millis(if quick { 300 } else { 2_000 });
     let mut results = Vec::new();
     for is_large in [false, true] {
-        let mut cluster = Cluster::start(Cluster::folder()?, 0).await?;
+        let mut cluster = Cluster::start(Cluster::directory()?, 0).await?;
         if is_large {
             cluster.processes.clear();
-            fill(cluster.folder.path(), tasks).await?;
+            fill(cluster.directory.path(), tasks).await?;
         }
         // Before the submissions, which leave a long queue.
         cluster = cluster.restart(2).await?;
@@ -191,7 +191,7 @@ pub(super) async fn large(quick: bool) -> anyhow::Result<Section> {
         unreachable!("two databases were measured");
     };
     let mut section =
-        Section::new(format!("{tasks} ended tasks"), "the same with an empty database");
+        Section::new(format!("{tasks} finished tasks"), "the same with an empty database");
     let figure = Figure::new("list, median", "ms", large_list).against(list);
     section.add(figure.goal(Goal::RatioAtMost(1.5)));
     let figure = Figure::new("submissions", "per second", large_submitted).against(submitted);

@@ -20,8 +20,8 @@ if "BROKER" in os.environ:
 
 
 def measure_celery(count: int) -> float:
-    folder = str(Path(__file__).parent)
-    celery = [sys.executable, "-m", "celery", "--app", "peers", "--workdir", folder]
+    directory = str(Path(__file__).parent)
+    celery = [sys.executable, "-m", "celery", "--app", "peers", "--workdir", directory]
     worker = subprocess.Popen([*celery, "worker", "--concurrency", "2", "--loglevel", "ERROR"])
     try:
         for result in [shell.delay("true") for _ in range(50)]:

@@ -1,4 +1,4 @@
-//! The role task-master: see `tasks`.
+//! The entry point of `task-master`. The code is in the library `tasks`.
 
 fn main() -> std::process::ExitCode {
     chassis::run(&tasks::MASTER)

@@ -1,4 +1,4 @@
-//! The role task-worker: see `tasks`.
+//! The entry point of `task-worker`. The code is in the library `tasks`.
 
 fn main() -> std::process::ExitCode {
     chassis::run(&tasks::WORKER)

@@ -1,4 +1,5 @@
-//! A client of the course's master, which has one request: `POST /tasks` with a command line.
+//! A client of a legacy master, which has the one request of the course document
+//! (`docs/origin.md`): `POST /tasks` with a command line.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use tonic::{Code, Status};
 
 use crate::task::Spec;
 
-/// The port on which the course's master serves REST.
+/// The port on which a legacy master serves REST.
 const REST_PORT: u16 = 9092;
-/// The most bytes of the first line of a response.
+/// The maximum size of the status line of a response.
 const STATUS_LINE_LIMIT: u64 = 1 << 10;
 
 /// Whether the server does not have our service.
@@ -23,7 +24,7 @@ pub(crate) fn is_unimplemented(error: &CallError) -> bool {
 
 /// Adds the remedy to the error of a server that does not have our service.
 pub(super) fn explain(error: CallError) -> CallError {
-    let reason = "this server is no master of ours; the course's master takes only `submit`";
+    let reason = "this server is not an Ensemble master; a legacy master supports only `submit`";
     if is_unimplemented(&error) {
         CallError::Rejected(Status::unimplemented(reason))
     } else {
@@ -31,12 +32,12 @@ pub(super) fn explain(error: CallError) -> CallError {
     }
 }
 
-/// The REST address of the course's master that serves gRPC at this address.
+/// Returns the REST address of a legacy master that serves gRPC at this address.
 pub(crate) fn rest_address(grpc_address: &str) -> String {
     format!("{}:{REST_PORT}", grpc_address.rsplit_once(':').unwrap_or_default().0)
 }
 
-/// Whether the course's master serves REST here. Unlike ours, it has no `/health`.
+/// Whether a legacy master serves REST here. Unlike ours, it has no `/health`.
 pub(crate) async fn is_at(address: &str, deadline: Duration) -> bool {
     matches!(timeout(deadline, request(address, "GET /health", "")).await, Ok(Ok(404)))
 }
@@ -44,10 +45,10 @@ pub(crate) async fn is_at(address: &str, deadline: Duration) -> bool {
 /// Submits a command line.
 pub(crate) async fn submit(address: &str, spec: &Spec, deadline: Duration) -> anyhow::Result<()> {
     let bare = Spec { cmd: spec.cmd.clone(), argv: spec.argv.clone(), ..Spec::default() };
-    ensure!(*spec == bare, "the course's master at {address} takes only a command, no options");
+    ensure!(*spec == bare, "the legacy master at {address} takes only a command, no options");
     let body = serde_json::json!({ "cmd": spec.command_line() }).to_string();
     let Ok(status) = timeout(deadline, request(address, "POST /tasks", &body)).await else {
-        bail!("{address} has not answered; it may run the command when a worker connects");
+        bail!("{address} has not responded; it may run the command when a worker connects");
     };
     let status = status.with_context(|| format!("POST {address}/tasks"))?;
     ensure!((200..300).contains(&status), "POST {address}/tasks: HTTP status {status}");

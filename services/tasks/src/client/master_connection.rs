@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::client::channel::{Channel, Connector, reason};
-use proto::compat::core as document;
+use proto::compat::core as compat;
 use proto::compat::core::node_service_client::NodeServiceClient;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::worker_service_client::WorkerServiceClient;
@@ -17,11 +17,11 @@ use tonic::{Code, Request, Status};
 use super::{MESSAGE_LIMIT, authorized, wire};
 use crate::access::TokenSource;
 use crate::queue::Heartbeat;
-use crate::task::{Report, Run, Spec};
+use crate::task::{AttemptId, Report, Spec};
 
 /// Messages that wait to be sent.
 const OUTGOING_LIMIT: usize = 4;
-/// Servers of gRPC for Go close a connection that pings more than once in five minutes.
+/// The gRPC servers of Go close a connection that pings more than once in five minutes.
 const LEGACY_PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 
 /// A message of the worker.
@@ -29,30 +29,38 @@ const LEGACY_PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 pub(crate) struct Outgoing {
     pub(crate) heartbeat: Option<Heartbeat>,
     pub(crate) reports: Vec<Report>,
-    /// The number of the last report.
+    /// The sequence number of the last report.
     pub(crate) last_report: u64,
 }
 
 /// A message of the master.
 #[derive(Debug)]
 pub(crate) struct Incoming {
-    pub(crate) assignments: Vec<(Run, Spec)>,
-    pub(crate) cancelled: Vec<Run>,
-    pub(crate) lost: Vec<Run>,
+    pub(crate) assignments: Vec<(AttemptId, Spec)>,
+    pub(crate) cancelled: Vec<AttemptId>,
+    pub(crate) lost: Vec<AttemptId>,
     pub(crate) acknowledged: u64,
-    /// The number of a heartbeat, and the length of the lease in milliseconds. It is 0 if the lease
-    /// has ended.
-    pub(crate) renewed: Option<(u64, u64)>,
+    /// The response to a heartbeat.
+    pub(crate) renewal: Option<Renewal>,
+}
+
+/// The renewal of a worker's lease.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Renewal {
+    /// The number of the heartbeat that requested it.
+    pub(crate) heartbeat: u64,
+    /// The duration of the lease, or 0 if the lease has expired.
+    pub(crate) lease_ms: u64,
 }
 
 type Messages<T> = Pin<Box<dyn Stream<Item = anyhow::Result<T>> + Send>>;
 
-/// A connection.
-pub(crate) enum Link {
-    /// A master of ours.
-    Ours(mpsc::Sender<Outgoing>, Messages<Incoming>),
-    /// A master of the document, which sends command lines.
-    Old(Messages<String>),
+/// A worker's connection to a master.
+pub(crate) enum MasterConnection {
+    /// A master with `WorkerService`.
+    Native(mpsc::Sender<Outgoing>, Messages<Incoming>),
+    /// A master of the course document (`docs/origin.md`), which only sends command lines.
+    Legacy(Messages<String>),
 }
 
 /// Connects to a master.
@@ -61,7 +69,7 @@ pub(crate) async fn connect(
     address: &str,
     token: &TokenSource,
     deadline: Duration,
-) -> anyhow::Result<Link> {
+) -> anyhow::Result<MasterConnection> {
     let channel = connector.connect(address, deadline).await?;
     let token = token.read()?;
     let token = token.as_deref();
@@ -70,26 +78,30 @@ pub(crate) async fn connect(
     let mut client = WorkerServiceClient::new(channel);
     client = client.max_decoding_message_size(MESSAGE_LIMIT);
     let working = client.work(authorized(Request::new(outgoing), token)?);
-    let failed = |status: Status| anyhow::anyhow!("{address}: {}", reason(&status));
-    let broken = |status: Status| anyhow::anyhow!("{}", reason(&status));
-    match tokio::time::timeout(deadline, working).await.context("no answer")? {
+    let call_error = |status: Status| anyhow::anyhow!("{address}: {}", reason(&status));
+    let stream_error = |status: Status| anyhow::anyhow!("{}", reason(&status));
+    match tokio::time::timeout(deadline, working).await.context("no response")? {
         Ok(messages) => {
-            let messages = messages.into_inner().map(move |it| read_message(it.map_err(broken)?));
-            Ok(Link::Ours(sender, Box::pin(messages)))
+            let messages =
+                messages.into_inner().map(move |it| read_message(it.map_err(stream_error)?));
+            Ok(MasterConnection::Native(sender, Box::pin(messages)))
         }
         Err(status) if status.code() == Code::Unimplemented => {
             let channel =
                 connector.connect_with_ping_interval(address, deadline, LEGACY_PING_INTERVAL);
-            let request = Request::new(document::Request { action: "worker".into() });
-            Ok(Link::Old(legacy_commands(channel.await?, authorized(request, token)?)))
+            let request = Request::new(compat::Request { action: "worker".into() });
+            Ok(MasterConnection::Legacy(legacy_commands(
+                channel.await?,
+                authorized(request, token)?,
+            )))
         }
-        Err(status) => Err(failed(status)),
+        Err(status) => Err(call_error(status)),
     }
 }
 
-/// The commands of a legacy master. The call has no deadline, because a server in Go answers only
-/// when it has the first command.
-fn legacy_commands(channel: Channel, request: Request<document::Request>) -> Messages<String> {
+/// Streams the commands of a legacy master. The call has no deadline, because a server in Go sends
+/// its response headers only with the first command.
+fn legacy_commands(channel: Channel, request: Request<compat::Request>) -> Messages<String> {
     let (sender, commands) = mpsc::channel(1);
     tokio::spawn(async move {
         let forward = async {
@@ -120,17 +132,20 @@ fn write_message(message: Outgoing) -> pb::WorkRequest {
 
 fn read_message(message: pb::WorkResponse) -> anyhow::Result<Incoming> {
     let assignment = |assignment: pb::Assignment| {
-        let run = assignment.run.context("a task without an id")?;
+        let attempt_id = assignment.attempt_id.context("a task without an id")?;
         let spec = assignment.spec.context("a task without a specification")?;
         let spec = wire::read_spec(spec).map_err(|error| anyhow::anyhow!("{error}"))?;
-        anyhow::Ok((wire::read_run(run), spec))
+        anyhow::Ok((wire::read_attempt_id(attempt_id), spec))
     };
-    let runs = |runs: Vec<pb::Run>| runs.into_iter().map(wire::read_run).collect();
+    let attempt_ids = |attempt_ids: Vec<pb::AttemptId>| {
+        attempt_ids.into_iter().map(wire::read_attempt_id).collect()
+    };
     Ok(Incoming {
         assignments: message.assignments.into_iter().map(assignment).collect::<Result<_, _>>()?,
-        cancelled: runs(message.cancelled),
-        lost: runs(message.lost),
+        cancelled: attempt_ids(message.cancelled),
+        lost: attempt_ids(message.lost),
         acknowledged: message.acknowledged,
-        renewed: (message.heartbeat > 0).then_some((message.heartbeat, message.lease_ms)),
+        renewal: (message.heartbeat > 0)
+            .then_some(Renewal { heartbeat: message.heartbeat, lease_ms: message.lease_ms }),
     })
 }

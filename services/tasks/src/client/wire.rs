@@ -7,8 +7,8 @@ use proto::ensemble::tasks::v1 as pb;
 use crate::queue::Heartbeat;
 use crate::schedule::{Overlap, Schedule};
 use crate::task::{
-    Attempt, Chunk, Details, Filter, Labels, News, Report, Run, Spec, State, Target, Task, Worker,
-    timestamp,
+    Attempt, AttemptId, Chunk, Details, Filter, Labels, Report, ReportKind, Spec, State, Target,
+    Task, Worker, timestamp,
 };
 
 fn ms(time: Option<Timestamp>) -> i64 {
@@ -127,7 +127,7 @@ pub(crate) fn write_details(details: Details) -> pb::GetResponse {
     pb::GetResponse {
         task: Some(write_task(details.task)),
         attempts: details.attempts.into_iter().map(attempt).collect(),
-        parts: details.parts.into_iter().map(write_task).collect(),
+        subtasks: details.subtasks.into_iter().map(write_task).collect(),
     }
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn read_details(details: pb::GetResponse) -> Parsed<Details> {
     Ok(Details {
         task: read_task(required("task", details.task)?)?,
         attempts: details.attempts.into_iter().map(attempt).collect(),
-        parts: details.parts.into_iter().map(read_task).collect::<Parsed<_>>()?,
+        subtasks: details.subtasks.into_iter().map(read_task).collect::<Parsed<_>>()?,
     })
 }
 
@@ -217,12 +217,12 @@ pub(crate) fn read_schedule(schedule: pb::Schedule) -> Parsed<Schedule> {
     })
 }
 
-pub(crate) fn write_run(run: Run) -> pb::Run {
-    pb::Run { task: run.task, attempt: run.attempt }
+pub(crate) fn write_attempt_id(attempt_id: AttemptId) -> pb::AttemptId {
+    pb::AttemptId { task: attempt_id.task, attempt: attempt_id.attempt }
 }
 
-pub(crate) fn read_run(run: pb::Run) -> Run {
-    Run { task: run.task, attempt: run.attempt }
+pub(crate) fn read_attempt_id(attempt_id: pb::AttemptId) -> AttemptId {
+    AttemptId { task: attempt_id.task, attempt: attempt_id.attempt }
 }
 
 pub(crate) fn write_heartbeat(heartbeat: Heartbeat) -> pb::Heartbeat {
@@ -231,7 +231,7 @@ pub(crate) fn write_heartbeat(heartbeat: Heartbeat) -> pb::Heartbeat {
         name: heartbeat.worker,
         labels: heartbeat.labels.into_iter().collect(),
         slots: heartbeat.slots,
-        runs: heartbeat.runs.into_iter().map(write_run).collect(),
+        attempt_ids: heartbeat.attempt_ids.into_iter().map(write_attempt_id).collect(),
         number: heartbeat.number,
         ended_sessions: heartbeat.ended_sessions,
     }
@@ -243,30 +243,32 @@ pub(crate) fn read_heartbeat(heartbeat: pb::Heartbeat) -> Heartbeat {
         worker: heartbeat.name,
         labels: heartbeat.labels.into_iter().collect(),
         slots: heartbeat.slots,
-        is_old: false,
-        runs: heartbeat.runs.into_iter().map(read_run).collect(),
+        is_legacy: false,
+        attempt_ids: heartbeat.attempt_ids.into_iter().map(read_attempt_id).collect(),
         number: heartbeat.number,
         ended_sessions: heartbeat.ended_sessions,
     }
 }
 
 pub(crate) fn write_report(report: Report) -> pb::Report {
-    let run = Some(write_run(report.run));
-    match report.news {
-        News::Output(sequence, chunk) => {
+    let attempt_id = Some(write_attempt_id(report.attempt_id));
+    match report.kind {
+        ReportKind::Output(sequence, chunk) => {
             let (data, error) = (chunk.data.into(), chunk.is_error);
-            pb::Report { run, sequence, data, error, end: None }
+            pb::Report { attempt_id, sequence, data, error, result: None }
         }
-        News::End(end) => pb::Report { run, end: Some(end), ..pb::Report::default() },
+        ReportKind::Finished(result) => {
+            pb::Report { attempt_id, result: Some(result), ..pb::Report::default() }
+        }
     }
 }
 
 pub(crate) fn read_report(report: pb::Report) -> Parsed<Report> {
-    let pb::Report { run, sequence, data, error, end } = report;
-    let run = read_run(required("run", run)?);
-    let news = match end {
-        None => News::Output(sequence, Chunk { data: data.into(), is_error: error }),
-        Some(end) => News::End(end),
+    let pb::Report { attempt_id, sequence, data, error, result } = report;
+    let attempt_id = read_attempt_id(required("run", attempt_id)?);
+    let kind = match result {
+        None => ReportKind::Output(sequence, Chunk { data: data.into(), is_error: error }),
+        Some(result) => ReportKind::Finished(result),
     };
-    Ok(Report { run, news })
+    Ok(Report { attempt_id, kind })
 }

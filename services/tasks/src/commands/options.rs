@@ -7,8 +7,8 @@ use super::State;
 use crate::task::{Filter, Labels, Spec, Target};
 
 pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
-    let pair = text.split_once('=').ok_or("give NAME=VALUE")?;
-    Ok((pair.0.to_owned(), pair.1.to_owned()))
+    let (name, value) = text.split_once('=').ok_or("give NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// Collects the values of an option. A repeated name is an error, because one value would be lost.
@@ -22,7 +22,7 @@ fn unique(option: &str, pairs: Vec<(String, String)>) -> Result<Labels, Failure>
     Ok(labels)
 }
 
-/// Milliseconds of a duration such as `1h 30m`.
+/// Parses a duration such as `1h 30m` into milliseconds.
 fn parse_duration(text: &str) -> Result<u64, String> {
     let duration: SignedDuration =
         text.parse().map_err(|_| "give a duration such as 90s, 5m or `1h 30m`")?;
@@ -30,7 +30,7 @@ fn parse_duration(text: &str) -> Result<u64, String> {
     milliseconds.ok_or_else(|| "it must be 1ms or more".to_owned())
 }
 
-/// A time, or the duration until then.
+/// Parses a time, or a duration from now.
 fn parse_time(text: &str) -> Result<Timestamp, String> {
     if let Ok(time) = text.parse() {
         return Ok(time);
@@ -40,7 +40,7 @@ fn parse_time(text: &str) -> Result<Timestamp, String> {
     time.ok_or_else(|| "give a time such as 2027-01-31T12:00:00Z, or 30m from now".to_owned())
 }
 
-/// What to run, and how.
+/// The options that specify a task.
 #[derive(Debug, clap::Args)]
 pub(super) struct SpecOptions {
     /// A command line for the shell, or a program and its arguments
@@ -64,20 +64,20 @@ pub(super) struct SpecOptions {
     /// Label the task, so that filters find it
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
-    /// How often the command may fail
+    /// The maximum number of failed attempts
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     attempts: u32,
-    /// Time before the second attempt; it doubles with each further one
+    /// The backoff before the second attempt; it doubles with each further one
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     backoff: Option<u64>,
-    /// Start no earlier: a time, or a duration from now
+    /// The earliest start: a time, or a duration from now
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     start: Option<Timestamp>,
     /// Wait until this task has succeeded
     #[arg(long, value_name = "ID")]
     after: Vec<i64>,
-    /// Submit once: a second submission with this key returns the first task
+    /// An idempotency key: a second submission with this key returns the first task
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     key: String,
     /// Run it on every worker
@@ -125,7 +125,7 @@ impl SpecOptions {
     }
 }
 
-/// Which tasks.
+/// The options that select tasks.
 #[derive(Debug, clap::Args)]
 pub(super) struct FilterOptions {
     /// The ids of the tasks

@@ -6,44 +6,44 @@ use anyhow::Context as _;
 use command::{Failure, Place, Session};
 use tokio::time::timeout;
 
-use crate::client::{Client, legacy};
+use crate::client::{Client, compat};
 use crate::task::{Event, Filter, SENT, Spec, State, Target, Task};
 
-/// How long the masters may be away while a task is followed.
+/// How long all masters may be unreachable while a task is followed.
 const RECONNECT_DEADLINE: Duration = Duration::from_secs(15 * 60);
-/// A task that has not begun after this time is reported as queued.
-const QUEUED_NOTICE: Duration = Duration::from_secs(2);
-/// A submission that takes longer may have reached the REST port of the course's master.
+/// A task that has not started after this time is reported as queued.
+const QUEUED_REPORT_DELAY: Duration = Duration::from_secs(2);
+/// A submission that takes longer may have reached the REST port of a legacy master.
 const PROBE_DELAY: Duration = Duration::from_millis(300);
-const NO_OUTCOME: &str = "was sent, but the course's programs report neither output nor exit code";
+const NO_OUTCOME: &str = "was sent, but legacy programs report neither output nor exit code";
 
-/// Submits a task and returns its id, or `None` from the course's master, which has no ids.
+/// Submits a task and returns its id, or `None` from a legacy master, which has no ids.
 pub(super) async fn submit(
     client: &Client,
     spec: Spec,
     session: &Session,
 ) -> Result<Option<i64>, Failure> {
     let (masters, deadline) = (session.nodes("task-master"), session.deadline());
-    // The course's master is alone, and has no TLS.
+    // A legacy master has neither replicas nor TLS.
     let ([master], None) = (masters.as_slice(), session.connector().tls()) else {
         return Ok(Some(client.submit(spec).await?));
     };
     let probe = async {
         tokio::time::sleep(PROBE_DELAY).await;
-        legacy::is_at(&master.address, deadline).await
+        compat::is_at(&master.address, deadline).await
     };
     let address = tokio::select! {
         true = probe => master.address.clone(),
         submitted = client.submit(spec.clone()) => {
-            let address = legacy::rest_address(&master.address);
-            let is_foreign = submitted.as_ref().is_err_and(legacy::is_unimplemented);
-            if !is_foreign || !legacy::is_at(&address, deadline).await {
+            let address = compat::rest_address(&master.address);
+            let is_unimplemented = submitted.as_ref().is_err_and(compat::is_unimplemented);
+            if !is_unimplemented || !compat::is_at(&address, deadline).await {
                 return Ok(Some(submitted?));
             }
             address
         }
     };
-    legacy::submit(&address, &spec, deadline).await?;
+    compat::submit(&address, &spec, deadline).await?;
     Ok(None)
 }
 
@@ -56,18 +56,18 @@ pub(super) async fn run(client: &Client, spec: Spec, session: &Session) -> Resul
         let ids = vec![id];
         let cancelled = client.cancel(Filter { ids, ..Filter::default() }).await;
         cancelled.with_context(|| format!("cancelling task {id}"))?;
-        // The output ends when the command has.
+        // The output stream ends when the command has stopped.
         std::future::pending::<Result<(), Failure>>().await
     };
     let task = tokio::select! {
         task = print(client, id, 0, true, session) => task?,
         cancelled = cancel => return cancelled,
     };
-    end(&task)
+    exit_status(&task)
 }
 
-/// Passes on the output of a task, or of its parts one after the other; with `follow`, until it
-/// ends. `attempt` is 0 for the latest attempt and those that follow.
+/// Prints the output of a task, or of its subtasks one after the other; with `follow`, until it
+/// finishes. `attempt` is 0 for the latest attempt and those that follow.
 pub(super) async fn print(
     client: &Client,
     id: i64,
@@ -78,7 +78,7 @@ pub(super) async fn print(
     let client = if follow { &client.with_deadline(RECONNECT_DEADLINE) } else { client };
     let reading = || format!("reading the output of task {id}");
     let (mut events, mut last) = (client.follow(id, attempt, !follow), None::<Task>);
-    let mut next = match timeout(QUEUED_NOTICE, events.next()).await {
+    let mut next = match timeout(QUEUED_REPORT_DELAY, events.next()).await {
         Ok(first) => first,
         Err(_) => {
             if follow && attempt == 0 {
@@ -94,15 +94,16 @@ pub(super) async fn print(
                 session.write(chunk.data, place).await;
             }
             Event::Task(task) => {
-                let has_begun = last.as_ref().map_or(0, |last| last.attempt) < task.attempt;
-                if has_begun && task.spec.target == Target::All {
-                    let mut parts = client.show(id).await.with_context(reading)?.parts;
+                let has_started = last.as_ref().map_or(0, |last| last.attempt) < task.attempt;
+                if has_started && task.spec.target == Target::All {
+                    let mut subtasks = client.show(id).await.with_context(reading)?.subtasks;
                     // The others belong to earlier attempts.
-                    parts.retain(|part| Some(part.created_at) >= task.started_at);
-                    for part in parts {
-                        Box::pin(print(client, part.id, attempt, follow, session)).await?;
+                    subtasks.retain(|subtask| Some(subtask.created_at) >= task.started_at);
+                    for subtask in subtasks {
+                        Box::pin(print(client, subtask.id, attempt, follow, session)).await?;
                     }
-                } else if has_begun && attempt == 0 && (task.attempt > 1 || task.parent.is_some()) {
+                } else if has_started && attempt == 0 && (task.attempt > 1 || task.parent.is_some())
+                {
                     let (attempt, worker) = (task.attempt, &task.worker);
                     session.progress(format!("attempt {attempt} of task {id} on {worker}")).await;
                 }
@@ -111,7 +112,7 @@ pub(super) async fn print(
         }
         next = events.next().await;
     }
-    let task = last.with_context(|| format!("task {id} has vanished"))?;
+    let task = last.with_context(|| format!("task {id} no longer exists"))?;
     if task.dropped_bytes > 0 && [0, task.attempt].contains(&attempt) {
         let dropped = format!("the last {} bytes of output were dropped", task.dropped_bytes);
         session.progress(format!("task {id}: {dropped}; raise TASKS_OUTPUT_KIB")).await;
@@ -123,7 +124,7 @@ pub(super) async fn print(
 }
 
 /// The exit code of the command, as a shell would return it.
-fn end(task: &Task) -> Result<(), Failure> {
+fn exit_status(task: &Task) -> Result<(), Failure> {
     let Task { id, state, exit_code, reason, .. } = task;
     // Exit codes of Windows have 32 bits.
     let code = exit_code.map_or(1, |code| u8::try_from(code).unwrap_or(u8::MAX));

@@ -1,4 +1,4 @@
-//! Answers as tables.
+//! Formats tasks, workers and schedules as tables.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use crate::schedule::Schedule;
 use crate::task::{Details, Spec, State, Task, Worker, label_text};
 
-/// The most characters of a command in a table.
+/// The maximum number of characters of a command in a table.
 const COMMAND_WIDTH: usize = 60;
 
 /// The first characters of a command.
@@ -60,7 +60,7 @@ pub(super) fn tasks(tasks: &[Task]) -> String {
 }
 
 pub(super) fn details(details: &Details) -> String {
-    let Details { task, attempts, parts } = details;
+    let Details { task, attempts, subtasks } = details;
     let mut text = format!("task {} {}", task.id, paint(colour(task.state), task.state));
     let mut line = |name: &str, value: String| {
         if !value.is_empty() {
@@ -77,7 +77,7 @@ pub(super) fn details(details: &Details) -> String {
     line("started", time(task.started_at));
     line("finished", time(task.finished_at));
     if task.dropped_bytes > 0 {
-        line("output", format!("its last {} bytes were not kept", task.dropped_bytes));
+        line("output", format!("its last {} bytes were dropped", task.dropped_bytes));
     }
     for attempt in attempts {
         let ended = time(Some(attempt.finished_at));
@@ -89,8 +89,8 @@ pub(super) fn details(details: &Details) -> String {
             format!("{} until {ended}: {why}", attempt.worker),
         );
     }
-    if !parts.is_empty() {
-        let _ = write!(text, "\n\n{}", tasks(parts));
+    if !subtasks.is_empty() {
+        let _ = write!(text, "\n\n{}", tasks(subtasks));
     }
     text
 }

@@ -1,33 +1,42 @@
-//! Gives tasks to connected workers: each to the one with the most free slots.
+//! Assigns tasks to connected workers: each to the one with the most free slots.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::Serialize;
 use tracing::debug;
 
-use super::{Order, Outbox};
-use crate::queue::{Effect, Heartbeat, QUICK_MS, Result, Transaction};
-use crate::task::{Labels, Run, Spec, WORKER_LABEL, matches};
-use crate::worker::PATIENCE;
+use super::{Outbox, WorkerMessage};
+use crate::queue::{Effect, Heartbeat, PREFETCH_TIMEOUT, Result, SHORT_TASK_MS, Transaction};
+use crate::task::{AttemptId, Labels, Spec, WORKER_LABEL, matches};
 
-/// The most tasks in one message. It fits into the worker's limit even if all are as long as
-/// possible.
-const RUNS_LIMIT: usize = 32;
-/// A worker whose tasks are quick gets this many for each slot.
-const AHEAD: usize = 8;
-// While tasks are quick, the last of them finds a slot before its worker returns it.
-const _: () = assert!(PATIENCE.as_millis() > (AHEAD as u128 - 1) * QUICK_MS as u128);
+/// The maximum number of tasks in one message. It fits into the worker's limit even if all have the
+/// maximum size.
+const MAX_ASSIGNMENTS_PER_MESSAGE: usize = 32;
+/// A worker whose tasks are short gets this many for each slot.
+const PREFETCH_PER_SLOT: usize = 8;
+// While tasks are short, the last prefetched one gets a slot before its worker returns it.
+const _: () =
+    assert!(PREFETCH_TIMEOUT.as_millis() > (PREFETCH_PER_SLOT as u128 - 1) * SHORT_TASK_MS as u128);
 
-impl Order {
-    /// Orders to run these tasks, in messages that a worker accepts.
-    pub(crate) fn run(mut tasks: Vec<(Run, Spec)>) -> Vec<Self> {
-        let mut orders = Vec::new();
+impl WorkerMessage {
+    /// Splits assigned tasks into messages that a worker accepts.
+    pub(crate) fn assignments(mut tasks: Vec<(AttemptId, Spec)>) -> Vec<Self> {
+        let mut messages = Vec::new();
         while !tasks.is_empty() {
-            let rest = tasks.split_off(tasks.len().min(RUNS_LIMIT));
-            orders.push(Self::Run(std::mem::replace(&mut tasks, rest)));
+            let rest = tasks.split_off(tasks.len().min(MAX_ASSIGNMENTS_PER_MESSAGE));
+            messages.push(Self::Assign(std::mem::replace(&mut tasks, rest)));
         }
-        orders
+        messages
     }
+}
+
+/// A connected worker in the view of a master.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct WorkerView {
+    name: String,
+    slots: usize,
+    running: usize,
 }
 
 /// A connected worker.
@@ -35,13 +44,13 @@ impl Order {
 pub(crate) struct Session {
     worker: Arc<str>,
     labels: Arc<Labels>,
-    /// It is a legacy worker: see `service/old.rs`.
-    is_old: bool,
+    /// It is a legacy worker: see `service/compat.rs`.
+    is_legacy: bool,
     slots: usize,
     running: usize,
     is_draining: bool,
-    /// Its last task was quick: see [`Sessions::dispatch`].
-    is_quick: bool,
+    /// Its last task was short: see [`Sessions::dispatch`].
+    has_short_tasks: bool,
     outbox: Outbox,
     connection: u64,
 }
@@ -53,31 +62,31 @@ impl Session {
         Self {
             worker: (&*heartbeat.worker).into(),
             labels: labels.into(),
-            is_old: heartbeat.is_old,
+            is_legacy: heartbeat.is_legacy,
             slots: heartbeat.slots as usize,
-            // It gets no tasks until its first heartbeat says how many it has.
+            // It gets no tasks until its first heartbeat reports how many it runs.
             running: usize::MAX,
             is_draining: false,
-            is_quick: false,
+            has_short_tasks: false,
             outbox,
             connection,
         }
     }
 
-    /// How many more tasks it gets, with those that it gets ahead of its slots or without them.
-    fn free(&self, ahead: bool) -> usize {
-        let limit = match (self.is_draining, ahead && self.is_quick) {
+    /// Returns how many more tasks the worker may get, with or without prefetching.
+    fn free(&self, prefetch: bool) -> usize {
+        let limit = match (self.is_draining, prefetch && self.has_short_tasks) {
             (true, _) => 0,
-            (false, true) => AHEAD * self.slots,
+            (false, true) => PREFETCH_PER_SLOT * self.slots,
             (false, false) => self.slots,
         };
         limit.saturating_sub(self.running)
     }
 
-    /// Sends an order. One that is lost is repeated after the next heartbeat.
-    fn send(&self, order: Order) {
-        if let Err(error) = self.outbox.try_send(order) {
-            debug!(worker = &*self.worker, %error, "an order was not sent");
+    /// Sends a message. A lost one is repeated after the next heartbeat.
+    fn send(&self, message: WorkerMessage) {
+        if let Err(error) = self.outbox.try_send(message) {
+            debug!(worker = &*self.worker, %error, "a message was not sent");
         }
     }
 }
@@ -89,8 +98,8 @@ pub(super) struct Sessions {
     may_have_work: bool,
 }
 
-/// Tasks for sessions.
-pub(super) type Assignments = Vec<(Arc<str>, Vec<(Run, Spec)>)>;
+/// The tasks that were assigned to each session.
+pub(super) type Assignments = Vec<(Arc<str>, Vec<(AttemptId, Spec)>)>;
 
 impl Sessions {
     pub(super) fn attach(&mut self, session: &str, worker: &Session) {
@@ -104,20 +113,20 @@ impl Sessions {
         }
     }
 
-    /// Counts free slots.
+    /// Updates the free slots from the effects of a transaction.
     pub(super) fn update(&mut self, effects: &[Effect]) {
         for effect in effects {
             match effect {
                 Effect::Ready => self.may_have_work = true,
-                Effect::Free(session, is_quick) => {
+                Effect::SlotFreed { session, is_short } => {
                     self.may_have_work = true;
                     if let Some(session) = self.connected.get_mut(&**session) {
                         session.running = session.running.saturating_sub(1);
-                        // An old worker returns nothing.
-                        session.is_quick = *is_quick && !session.is_old;
+                        // A legacy worker cannot return prefetched tasks.
+                        session.has_short_tasks = *is_short && !session.is_legacy;
                     }
                 }
-                Effect::Standing(session, running, is_draining) => {
+                Effect::LeaseRenewed { session, running, is_draining } => {
                     self.may_have_work = true;
                     if let Some(session) = self.connected.get_mut(&**session) {
                         (session.running, session.is_draining) = (*running, *is_draining);
@@ -128,29 +137,32 @@ impl Sessions {
                     let named = all.filter(|session| *session.worker == **worker);
                     named.for_each(|session| session.is_draining = *is_draining);
                 }
-                Effect::Lost(session) => _ = self.connected.remove(&**session),
-                Effect::Changed(_) | Effect::Stop(..) => (),
+                Effect::SessionEnded(session) => _ = self.connected.remove(&**session),
+                Effect::TaskChanged(_) | Effect::Stop(..) => (),
             }
         }
     }
 
-    pub(super) fn stop(&self, session: &str, run: Run) {
+    pub(super) fn stop(&self, session: &str, attempt_id: AttemptId) {
         if let Some(session) = self.connected.get(session) {
-            session.send(Order::Stop(run));
+            session.send(WorkerMessage::Stop(attempt_id));
         }
     }
 
-    /// Name, slots and number of tasks of each worker.
-    pub(super) fn list(&self) -> Vec<(String, usize, usize)> {
-        let list = self.connected.values();
-        list.map(|it| (it.worker.to_string(), it.slots, it.running.min(it.slots))).collect()
+    pub(super) fn list(&self) -> Vec<WorkerView> {
+        let view = |it: &Session| WorkerView {
+            name: it.worker.to_string(),
+            slots: it.slots,
+            running: it.running.min(it.slots),
+        };
+        self.connected.values().map(view).collect()
     }
 
     /// Whether a worker gets tasks with this target. Our workers report the outcome, so a legacy
     /// worker gets tasks for any worker only while none of ours takes them.
     fn accepts(&self, session: &Session, target: &str) -> bool {
-        let takes_tasks = |it: &Session| !it.is_old && !it.is_draining && it.slots > 0;
-        match (session.is_old, target) {
+        let takes_tasks = |it: &Session| !it.is_legacy && !it.is_draining && it.slots > 0;
+        match (session.is_legacy, target) {
             (false, _) => matches(target, &session.labels),
             (true, "") => !self.connected.values().any(takes_tasks),
             (true, _) => target.strip_prefix("worker=") == Some(&session.worker),
@@ -159,8 +171,8 @@ impl Sessions {
 
     /// Takes tasks out of the queue for the free slots. They are sent after the transaction.
     ///
-    /// A worker whose tasks are quick also gets some ahead of its slots, so that it need not wait
-    /// for the next transaction. It returns those that it cannot begin soon.
+    /// A worker whose tasks are short also prefetches some, so that it need not wait for the next
+    /// transaction. It returns those that it cannot start soon.
     pub(super) async fn dispatch(&mut self, txn: &mut Transaction<'_>) -> Result<Assignments> {
         let free: usize = self.connected.values().map(|session| session.free(true)).sum();
         if !std::mem::take(&mut self.may_have_work) || free == 0 {
@@ -176,13 +188,13 @@ impl Sessions {
         });
         let mut targets = txn.by_priority(targets).await?;
         let mut assignments = Vec::new();
-        for ahead in [false, true] {
+        for prefetch in [false, true] {
             for (target, ready) in &mut targets {
-                for (name, share) in self.divide(target, *ready, ahead) {
+                for (name, share) in self.divide(target, *ready, prefetch) {
                     let session = self.connected.get_mut(&name).expect("it has a share");
-                    let leased = match session.is_old && target.is_empty() {
+                    let leased = match session.is_legacy && target.is_empty() {
                         true => txn.lease_to_legacy(&name, &session.worker, share).await?,
-                        false => txn.lease(target, &name, &session.worker, share, ahead).await?,
+                        false => txn.lease(target, &name, &session.worker, share, prefetch).await?,
                     };
                     session.running += leased.len();
                     *ready -= leased.len();
@@ -194,9 +206,9 @@ impl Sessions {
     }
 
     /// Divides ready tasks with this target: each goes to the worker with the most free slots.
-    fn divide(&self, target: &str, ready: usize, ahead: bool) -> BTreeMap<Arc<str>, usize> {
+    fn divide(&self, target: &str, ready: usize, prefetch: bool) -> BTreeMap<Arc<str>, usize> {
         let matching = self.connected.iter().filter(|(_, it)| self.accepts(it, target));
-        let mut free: Vec<_> = matching.map(|(name, it)| (it.free(ahead), name)).collect();
+        let mut free: Vec<_> = matching.map(|(name, it)| (it.free(prefetch), name)).collect();
         let mut shares = BTreeMap::new();
         for _ in 0..ready {
             let Some((free @ 1.., name)) = free.iter_mut().max() else { break };
@@ -209,7 +221,7 @@ impl Sessions {
     pub(super) fn send(&self, assignments: Assignments) {
         for (session, tasks) in assignments {
             let Some(session) = self.connected.get(&session) else { continue };
-            Order::run(tasks).into_iter().for_each(|order| session.send(order));
+            WorkerMessage::assignments(tasks).into_iter().for_each(|message| session.send(message));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Filters as SQL.
+//! Translates filters into SQL.
 
 use chassis::server::status::wrong;
 use sqlx::any::{AnyArguments, AnyRow};
@@ -8,7 +8,7 @@ use sqlx::{Any, AnyConnection, Arguments as _, AssertSqlSafe, Encode, Row as _, 
 use super::{BULK_LIMIT, Result, Transaction};
 use crate::task::{Filter, State};
 
-/// The most ids in a filter.
+/// The maximum number of ids in a filter.
 const IDS_LIMIT: usize = 1_000;
 
 /// Conditions on tasks, with their values.
@@ -16,7 +16,7 @@ const IDS_LIMIT: usize = 1_000;
 pub(super) struct Selection {
     conditions: Vec<String>,
     values: AnyArguments,
-    /// Few tasks are selected, so that it is faster to sort them than to go through all.
+    /// Few tasks are selected, so that sorting them is faster than a table scan.
     is_narrow: bool,
 }
 
@@ -53,7 +53,7 @@ impl Selection {
             }
         }
         if !filter.command.is_empty() {
-            // Either is there. `replace` respects case in both databases, unlike `LIKE`.
+            // A task has `cmd` or `argv`. `replace` respects case in both databases, unlike `LIKE`.
             let command = r#"coalesce(value ->> 'cmd', replace(value ->> 'argv', '","', ' '))"#;
             let text = selection.value(filter.command.clone());
             // PostgreSQL rejects JSON with a zero byte, which `input` may contain.
@@ -102,7 +102,7 @@ impl Selection {
         columns: &str,
         limit: usize,
     ) -> Result<Vec<AnyRow>> {
-        // An expression instead of the column keeps the database from going through all tasks.
+        // An expression instead of the column prevents a table scan.
         let order = if self.is_narrow { "ORDER BY +id DESC" } else { "ORDER BY id DESC" };
         Ok(self.query(columns, order, limit).fetch_all(connection).await?)
     }

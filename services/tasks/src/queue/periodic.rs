@@ -1,15 +1,15 @@
-//! What happens because time has passed: tasks become due, schedules make tasks, old tasks are
-//! deleted.
+//! Periodic work: tasks become due, schedules create tasks, and old tasks are deleted. Also the
+//! changes of schedules and drains.
 
 use jiff::Timestamp;
 use sqlx::{AssertSqlSafe, Row as _};
 
-use super::reading::schedule;
+use super::reader::schedule;
 use super::{BULK_LIMIT, Effect, Error, NewTask, Result, Transaction, sql};
 use crate::schedule::{Overlap, Schedule};
 
 impl Transaction<'_> {
-    /// Makes the tasks ready that are due and wait for no other task.
+    /// Marks as ready the tasks that are due and wait for no other task.
     pub(crate) async fn start_due(&mut self) -> Result<()> {
         let start = "UPDATE tasks SET state = 1 WHERE state = 0 AND run_at <= $1 AND pending = 0";
         let started = sql!(start, self.now).execute(&mut *self.connection).await?;
@@ -19,7 +19,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Adds or replaces a schedule. Returns it with its next time.
+    /// Adds or replaces a schedule. Returns it with `next_at`.
     pub(crate) async fn put_schedule(&mut self, schedule: &Schedule) -> Result<Schedule> {
         let next_at = schedule.next_after(self.time())?;
         NewTask::new(schedule.spec.clone())?;
@@ -39,13 +39,13 @@ impl Transaction<'_> {
     pub(crate) async fn remove_schedule(&mut self, name: &str) -> Result<()> {
         let remove = sql!("DELETE FROM schedules WHERE name = $1", name);
         match remove.execute(&mut *self.connection).await?.rows_affected() {
-            0 => Err(Error::Missing(format!("there is no schedule {name}"))),
+            0 => Err(Error::NotFound(format!("there is no schedule {name}"))),
             _ => Ok(()),
         }
     }
 
-    /// Makes the tasks of all schedules that are due. A schedule that missed several times, because
-    /// no master ran, makes one task.
+    /// Creates the tasks of all schedules that are due. A schedule that missed several times,
+    /// because no master ran, creates one task.
     pub(crate) async fn run_schedules(&mut self) -> Result<()> {
         let due = "SELECT definition, next_at, last FROM schedules WHERE next_at <= $1";
         for row in sql!(due, self.now).fetch_all(&mut *self.connection).await? {
@@ -65,12 +65,12 @@ impl Transaction<'_> {
 
     async fn run_schedule(&mut self, schedule: &Schedule) -> Result<()> {
         let last = schedule.last.unwrap_or_default();
-        let running = self.await_unfinished(last).await?;
+        let running = self.lock_if_unfinished(last).await?;
         if running && schedule.overlap == Overlap::Skip {
             return Ok(());
         }
         let awaited = if running { vec![last] } else { Vec::new() };
-        let task = NewTask::of_checked(schedule.spec.clone(), 0, &schedule.name);
+        let task = NewTask::from_validated(schedule.spec.clone(), 0, &schedule.name);
         let id = self.add(&task, &awaited, true).await?;
         if running && schedule.overlap == Overlap::Replace {
             self.cancel_one(last).await?;
@@ -80,15 +80,15 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Locks a task, so that it cannot end unnoticed. Returns false if it has ended.
-    async fn await_unfinished(&mut self, id: i64) -> Result<bool> {
+    /// Locks a task, so that it cannot finish concurrently. Returns false if it has finished.
+    async fn lock_if_unfinished(&mut self, id: i64) -> Result<bool> {
         let mark = "UPDATE tasks SET is_awaited = 1 WHERE id = $1 AND state < 3 RETURNING id";
         Ok(sql!(mark, id).fetch_optional(&mut *self.connection).await?.is_some())
     }
 
     /// Makes the next task of a schedule wait for the one that a cancelled task waited for.
     pub(super) async fn skip_scheduled(&mut self, cancelled: i64, previous: i64) -> Result<()> {
-        if self.await_unfinished(previous).await? {
+        if self.lock_if_unfinished(previous).await? {
             for skip in [
                 "UPDATE awaits SET awaited = $2 WHERE awaited = $1 AND any_end = 1",
                 "UPDATE schedules SET last = $2 WHERE last = $1",
@@ -99,8 +99,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Deletes some of the tasks that ended before this time, with everything that belongs to them.
-    /// Returns their number.
+    /// Deletes some of the tasks that finished before this time, with their output, attempts and
+    /// labels. Returns their number.
     pub(crate) async fn delete_old(&mut self, ended_before: i64) -> Result<usize> {
         let text = format!(
             "SELECT id FROM tasks WHERE state > 2 AND finished_at < $1
@@ -125,7 +125,7 @@ impl Transaction<'_> {
         Ok(old.len())
     }
 
-    /// Gives workers of this name no more tasks, also after a restart, or gives them tasks again.
+    /// Stops or resumes assigning tasks to workers of this name. A drain survives their restart.
     pub(crate) async fn drain(&mut self, worker: &str, is_draining: bool) -> Result<()> {
         let drain = "UPDATE workers SET is_draining = $2 WHERE name = $1";
         let drain = sql!(drain, worker, i64::from(is_draining));
@@ -138,7 +138,7 @@ impl Transaction<'_> {
             false => "DELETE FROM drains WHERE worker = $1",
         };
         match sessions + sql!(keep, worker).execute(&mut *self.connection).await?.rows_affected() {
-            0 => Err(Error::Missing(format!("there is no worker {worker}"))),
+            0 => Err(Error::NotFound(format!("there is no worker {worker}"))),
             _ => {
                 self.effects.extend([Effect::Drain(worker.to_owned(), is_draining), Effect::Ready]);
                 Ok(())

@@ -13,16 +13,16 @@ use crate::task::{Attempt, Chunk, Details, Filter, Labels, State, Task, Worker, 
 
 const TASK: &str = "id, state, spec, attempt, worker, exit_code, reason, created_at, started_at, \
                     finished_at, parent, schedule, dropped_bytes";
-/// The most tasks of one page.
+/// The maximum number of tasks in one page.
 const PAGE_LIMIT: u32 = 1_000;
 const DEFAULT_PAGE: u32 = 100;
-/// Larger numbers are not counted exactly, because that would take longer and longer.
+/// Counts are capped here, so that counting takes bounded time.
 const COUNT_LIMIT: i64 = 100_000;
 
-/// How many tasks there are that have not ended.
+/// The numbers of unfinished tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Counts {
-    /// Tasks that wait for their time or for other tasks.
+    /// Tasks that wait for their start time or for other tasks.
     pub(crate) waiting: i64,
     /// Tasks that wait for a worker.
     pub(crate) ready: i64,
@@ -30,7 +30,7 @@ pub(crate) struct Counts {
     pub(crate) running: i64,
 }
 
-/// Reads the database beside the transactions that change it.
+/// Reads the database concurrently with the transactions that change it.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader(pub(crate) AnyPool);
 
@@ -39,10 +39,10 @@ impl Reader {
     pub(crate) async fn task(&self, id: i64) -> Result<Task> {
         let text = format!("SELECT {TASK} FROM tasks WHERE id = $1");
         let row = sql!(AssertSqlSafe(text), id).fetch_optional(&self.0).await?;
-        row.map_or_else(|| Err(Error::Missing(format!("there is no task {id}"))), |row| task(&row))
+        row.map_or_else(|| Err(Error::NotFound(format!("there is no task {id}"))), |row| task(&row))
     }
 
-    /// A task with its earlier attempts and its parts.
+    /// A task with its earlier attempts and its subtasks.
     pub(crate) async fn details(&self, id: i64) -> Result<Details> {
         let task = self.task(id).await?;
         let attempts = "SELECT number, worker, exit_code, reason, started_at, finished_at
@@ -59,9 +59,9 @@ impl Reader {
         let attempts = attempts.collect();
         let text =
             format!("SELECT {TASK} FROM tasks WHERE parent = $1 AND parent <> 0 ORDER BY id");
-        let parts = sql!(AssertSqlSafe(text), id).fetch_all(&self.0).await?;
-        let parts = parts.iter().map(self::task).collect::<Result<_>>()?;
-        Ok(Details { task, attempts, parts })
+        let subtasks = sql!(AssertSqlSafe(text), id).fetch_all(&self.0).await?;
+        let subtasks = subtasks.iter().map(self::task).collect::<Result<_>>()?;
+        Ok(Details { task, attempts, subtasks })
     }
 
     /// Tasks, the newest first.
@@ -77,21 +77,21 @@ impl Reader {
         rows.iter().map(task).collect()
     }
 
-    /// The next pieces of output of an attempt, with their numbers.
+    /// The next chunks of output of an attempt, with their sequence numbers.
     pub(crate) async fn output(
         &self,
         id: i64,
         attempt: u32,
         after: i64,
     ) -> Result<Vec<(i64, Chunk)>> {
-        let pieces = "SELECT sequence, is_error, data FROM output
+        let chunks = "SELECT sequence, is_error, data FROM output
                       WHERE task = $1 AND attempt = $2 AND sequence > $3
                       ORDER BY sequence LIMIT 16";
-        let pieces = sql!(pieces, id, i64::from(attempt), after).fetch_all(&self.0).await?;
-        let piece = |row: &AnyRow| {
+        let chunks = sql!(chunks, id, i64::from(attempt), after).fetch_all(&self.0).await?;
+        let chunk = |row: &AnyRow| {
             (row.get(0), Chunk { is_error: row.get::<i64, _>(1) != 0, data: row.get(2) })
         };
-        Ok(pieces.iter().map(piece).collect())
+        Ok(chunks.iter().map(chunk).collect())
     }
 
     /// The workers, by name.
@@ -121,7 +121,7 @@ impl Reader {
         Ok(sessions.iter().map(|row| (row.get(0), row.get(1))).collect())
     }
 
-    /// Counts the tasks that have not ended.
+    /// Counts the unfinished tasks.
     pub(crate) async fn counts(&self) -> Result<Counts> {
         let count = |state| {
             format!(
@@ -143,7 +143,7 @@ fn exit_code(code: i64) -> Option<i32> {
 fn task(row: &AnyRow) -> Result<Task> {
     Ok(Task {
         id: row.get(0),
-        // 0 is a task that waits for its time or for others.
+        // 0 is a task that waits for its start time or for other tasks.
         state: State::of(row.get(1)).unwrap_or(State::Queued),
         spec: parse_spec(&row.get::<String, _>(2))?,
         attempt: row.get::<i64, _>(3) as u32,

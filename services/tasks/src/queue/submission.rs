@@ -1,4 +1,4 @@
-//! New tasks.
+//! Validates and inserts new tasks.
 
 use chassis::server::status::wrong;
 use jiff::Timestamp;
@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, Row as _};
 use super::{Effect, Error, Result, Transaction, parse_spec, sql};
 use crate::task::{Labels, SPEC_LIMIT, Spec, Target, WORKER_LABEL, label_text};
 
-/// A checked task that is not in the database yet.
+/// A validated task that is not in the database yet.
 #[derive(Clone, Debug)]
 pub(crate) struct NewTask {
     spec: Spec,
@@ -18,13 +18,13 @@ pub(crate) struct NewTask {
 }
 
 impl NewTask {
-    /// Checks a specification.
+    /// Validates a specification.
     pub(crate) fn new(spec: Spec) -> Result<Self> {
         spec.check()?;
         if spec.backoff_ms > 0 && spec.attempts < 2 {
             return Err(wrong("backoff_ms", "it has no effect without 2 or more attempts").into());
         }
-        let task = Self::of_checked(spec, 0, "");
+        let task = Self::from_validated(spec, 0, "");
         if task.json.len() > SPEC_LIMIT {
             let reason = format!("the task has {} bytes; at most {SPEC_LIMIT}", task.json.len());
             return Err(wrong("spec", reason).into());
@@ -32,14 +32,14 @@ impl NewTask {
         Ok(task)
     }
 
-    /// A task that another task or a schedule makes.
-    pub(super) fn of_checked(spec: Spec, parent: i64, schedule: &str) -> Self {
+    /// Creates a subtask or a scheduled task from a specification that was already validated.
+    pub(super) fn from_validated(spec: Spec, parent: i64, schedule: &str) -> Self {
         let json = serde_json::to_string(&spec).expect("texts and numbers serialize");
         let target = spec.target.to_text();
         Self { spec, json, target, parent, schedule: schedule.to_owned() }
     }
 
-    /// Whether nothing but this row belongs to the task.
+    /// Whether the task is a single row: it has no key, dependencies or labels.
     pub(crate) fn is_plain(&self) -> bool {
         let Spec { key, after, labels, .. } = &self.spec;
         key.is_empty() && after.is_empty() && labels.is_empty()
@@ -74,30 +74,30 @@ impl Transaction<'_> {
         Ok(ids)
     }
 
-    /// Adds a task with everything that belongs to it, or finds the one with the same key.
+    /// Adds a task with its labels and dependencies, or finds the one with the same key.
     pub(crate) async fn submit(&mut self, task: &NewTask) -> Result<i64> {
         if !task.spec.key.is_empty() {
             let same =
                 sql!("SELECT id, spec FROM tasks WHERE key = $1 AND key <> ''", &*task.spec.key);
             if let Some(row) = same.fetch_optional(&mut *self.connection).await? {
                 let (id, spec): (i64, String) = (row.get(0), row.get(1));
-                // A start such as "in an hour" is another time in each submission.
+                // A relative start such as "in an hour" differs in each submission.
                 let first = Spec { start_at: task.spec.start_at, ..parse_spec(&spec)? };
                 return match first == task.spec {
                     true => Ok(id),
                     false => Err(Error::Conflict(format!(
-                        "key: task {id} has the key `{}` and is another one; choose a new key",
+                        "key: task {id} has the key `{}` with another specification; use a new key",
                         task.spec.key
                     ))),
                 };
             }
         }
-        let awaited = self.await_all(&task.spec.after).await?;
+        let awaited = self.lock_dependencies(&task.spec.after).await?;
         self.add(task, &awaited, false).await
     }
 
-    /// Adds a task that waits for others: until they have succeeded, or until they have ended in
-    /// any way.
+    /// Adds a task that waits for others: until they have succeeded, or with `any_end` until they
+    /// have finished in any state.
     pub(super) async fn add(
         &mut self,
         task: &NewTask,
@@ -105,7 +105,7 @@ impl Transaction<'_> {
         any_end: bool,
     ) -> Result<i64> {
         let id = self.insert_waiting(&[task], awaited.len() as i64).await?[0];
-        self.add_awaits(id, awaited, any_end).await?;
+        self.add_dependencies(id, awaited, any_end).await?;
         for (name, value) in &task.spec.labels {
             let label = sql!("INSERT INTO labels VALUES ($1, $2)", format!("{name}={value}"), id);
             label.execute(&mut *self.connection).await?;
@@ -113,7 +113,7 @@ impl Transaction<'_> {
         Ok(id)
     }
 
-    /// Makes the parts of tasks that run on every worker, if there are workers.
+    /// Creates the subtasks of tasks that run on every worker, if there are workers.
     pub(crate) async fn start_on_all_workers(&mut self) -> Result<()> {
         let workers = sql!("SELECT DISTINCT name FROM workers WHERE is_draining = 0 ORDER BY name");
         let workers = workers.fetch_all(&mut *self.connection).await?;
@@ -127,37 +127,37 @@ impl Transaction<'_> {
         for row in sql!(AssertSqlSafe(text)).fetch_all(&mut *self.connection).await? {
             let (id, spec): (i64, String) = (row.get(0), row.get(1));
             let spec = parse_spec(&spec)?;
-            let part = |worker: String| {
+            let subtask = |worker: String| {
                 let target = Target::Labels(Labels::from([(WORKER_LABEL.into(), worker)]));
                 let (key, after, labels) = (String::new(), Vec::new(), Labels::new());
                 let spec = Spec { target, key, after, labels, ..spec.clone() };
-                NewTask::of_checked(spec, id, "")
+                NewTask::from_validated(spec, id, "")
             };
-            let parts = workers.iter().map(|row| part(row.get(0))).collect::<Vec<_>>();
-            self.insert(&parts.iter().collect::<Vec<_>>()).await?;
+            let subtasks = workers.iter().map(|row| subtask(row.get(0))).collect::<Vec<_>>();
+            self.insert(&subtasks.iter().collect::<Vec<_>>()).await?;
             let start = "UPDATE tasks SET state = 2, attempt = attempt + 1, started_at = $2,
                              pending = (SELECT count(*) FROM tasks
                                         WHERE parent = $1 AND parent <> 0 AND state < 3)
                          WHERE id = $1";
             let start = sql!(start, id, self.now);
             start.execute(&mut *self.connection).await?;
-            self.effects.push(Effect::Changed(id));
+            self.effects.push(Effect::TaskChanged(id));
         }
         Ok(())
     }
 
-    /// Ends the parts that wait for a worker that is gone.
-    pub(super) async fn give_up_parts(&mut self, worker: &str) -> Result<()> {
+    /// Cancels the subtasks that wait for a worker that is gone.
+    pub(super) async fn cancel_orphaned_subtasks(&mut self, worker: &str) -> Result<()> {
         let left = sql!("SELECT 1 FROM workers WHERE name = $1", worker);
         if left.fetch_optional(&mut *self.connection).await?.is_some() {
             return Ok(());
         }
         let target = label_text(&Labels::from([(WORKER_LABEL.into(), worker.to_owned())]));
-        let parts = "SELECT id FROM tasks WHERE state < 2 AND target = $1 AND parent <> 0";
+        let subtasks = "SELECT id FROM tasks WHERE state < 2 AND target = $1 AND parent <> 0";
         let mut ended = Vec::new();
-        for part in sql!(parts, target).fetch_all(&mut *self.connection).await? {
-            ended.extend(self.cancel_queued(part.get(0), "the worker is gone").await?);
+        for subtask in sql!(subtasks, target).fetch_all(&mut *self.connection).await? {
+            ended.extend(self.cancel_queued(subtask.get(0), "the worker is gone").await?);
         }
-        self.settle(ended).await
+        self.propagate(ended).await
     }
 }

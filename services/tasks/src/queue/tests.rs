@@ -1,4 +1,4 @@
-//! The rules of the queue, on both databases. Time passes only when a test says so.
+//! Tests the queue on both databases, with a virtual clock.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -11,7 +11,7 @@ use super::postgres::Postgres;
 use super::*;
 use crate::database::Database;
 use crate::schedule::{Overlap, Schedule};
-use crate::task::{Chunk, Details, End, SPEC_LIMIT, State};
+use crate::task::{AttemptResult, Chunk, Details, SPEC_LIMIT, State};
 
 const NONE: [i64; 0] = [];
 
@@ -40,8 +40,8 @@ async fn postgres_schema() -> Option<(Arc<Postgres>, String)> {
 
 /// Runs a test with the location of an empty database of each kind.
 async fn at_each_location(test: impl AsyncFn(&str)) {
-    let (folder, postgres) = (tempfile::tempdir().unwrap(), postgres_schema().await);
-    test(folder.path().join("tasks.db").to_str().unwrap()).await;
+    let (directory, postgres) = (tempfile::tempdir().unwrap(), postgres_schema().await);
+    test(directory.path().join("tasks.db").to_str().unwrap()).await;
     if let Some((_, url)) = &postgres {
         test(url).await;
     }
@@ -85,7 +85,7 @@ impl Queue {
         self.change(async |txn| txn.submit(&task).await).await
     }
 
-    /// Lets a worker send a heartbeat, and take all tasks that it may have.
+    /// Lets a worker send a heartbeat, and take all tasks that match it.
     async fn work(&mut self, worker: &str) -> Vec<i64> {
         self.renew(worker, 1, []).await.expect("the lease lasts");
         let mut ids = Vec::new();
@@ -96,7 +96,7 @@ impl Queue {
                     txn.lease(&target, worker, worker, 100, false).await
                 };
                 let leased = self.change(lease).await.unwrap();
-                ids.extend(leased.into_iter().map(|(run, _)| run.task));
+                ids.extend(leased.into_iter().map(|(attempt_id, _)| attempt_id.task));
             }
         }
         ids.sort_unstable();
@@ -107,22 +107,24 @@ impl Queue {
         &mut self,
         worker: &str,
         number: u64,
-        runs: [Run; N],
-    ) -> Option<Standing> {
+        attempt_ids: [AttemptId; N],
+    ) -> Option<Reconciliation> {
         let (session, worker) = (worker.to_owned(), worker.to_owned());
-        let runs = BTreeSet::from(runs);
-        let heartbeat = Heartbeat { session, worker, number, runs, ..Heartbeat::default() };
+        let attempt_ids = BTreeSet::from(attempt_ids);
+        let heartbeat = Heartbeat { session, worker, number, attempt_ids, ..Heartbeat::default() };
         self.change(async |txn| txn.renew(&heartbeat).await).await.unwrap()
     }
 
-    async fn end(&mut self, worker: &str, id: i64, exit_code: i32) {
+    async fn finish_attempt(&mut self, worker: &str, id: i64, exit_code: i32) {
         let attempt = self.details(id).await.task.attempt;
-        let end = End { exit_code: Some(exit_code), ..End::default() };
-        let run = Run { task: id, attempt };
-        self.change(async |txn| txn.end(worker, run, &end).await).await.unwrap();
+        let result = AttemptResult { exit_code: Some(exit_code), ..AttemptResult::default() };
+        let attempt_id = AttemptId { task: id, attempt };
+        self.change(async |txn| txn.finish_attempt(worker, attempt_id, &result).await)
+            .await
+            .unwrap();
     }
 
-    async fn pass(&mut self, ms: i64) {
+    async fn advance(&mut self, ms: i64) {
         self.now += ms;
         let tick = async |txn: &mut Transaction<'_>| {
             txn.start_due().await?;
@@ -141,18 +143,18 @@ impl Queue {
 }
 
 #[tokio::test]
-async fn failed_task_runs_again_after_growing_pauses() {
+async fn failed_task_is_retried_with_exponential_backoff() {
     on_each_database(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x","attempts":3,"backoff_ms":1000}"#).await.unwrap();
-        for pause in [1_000, 2_000] {
+        for delay_ms in [1_000, 2_000] {
             assert_eq!(queue.work("a").await, [id]);
-            queue.end("a", id, 7).await;
-            queue.pass(pause - 1).await;
+            queue.finish_attempt("a", id, 7).await;
+            queue.advance(delay_ms - 1).await;
             assert_eq!(queue.work("a").await, NONE);
-            queue.pass(1).await;
+            queue.advance(1).await;
         }
         assert_eq!(queue.work("a").await, [id]);
-        queue.end("a", id, 7).await;
+        queue.finish_attempt("a", id, 7).await;
         let Details { task, attempts, .. } = queue.details(id).await;
         assert_eq!((task.state, task.attempt, task.exit_code), (State::Failed, 3, Some(7)));
         assert_eq!(attempts.iter().map(|it| it.exit_code).collect::<Vec<_>>(), [Some(7); 2]);
@@ -169,10 +171,10 @@ async fn ready_tasks_run_by_priority_once_their_time_has_come() {
         let normal = queue.submit(r#"{"cmd":"x"}"#).await.unwrap();
         let urgent = queue.submit(r#"{"cmd":"x","priority":1}"#).await.unwrap();
         queue.renew("a", 1, []).await;
-        for (expected, pause) in [(urgent, 1_000), (later, 0), (normal, 0)] {
+        for (expected, delay_ms) in [(urgent, 1_000), (later, 0), (normal, 0)] {
             let lease = queue.change(async |txn| txn.lease("", "a", "a", 1, false).await);
             assert_eq!(lease.await.unwrap()[0].0.task, expected);
-            queue.pass(pause).await;
+            queue.advance(delay_ms).await;
         }
     })
     .await;
@@ -187,8 +189,8 @@ async fn task_waits_for_others_and_is_cancelled_when_one_fails() {
         let last = queue.submit(&json).await.unwrap();
         let after_last = queue.submit(&format!(r#"{{"cmd":"x","after":[{last}]}}"#)).await.unwrap();
         assert_eq!(queue.work("a").await, [first, second]);
-        queue.end("a", first, 0).await;
-        queue.end("a", second, 1).await;
+        queue.finish_attempt("a", first, 0).await;
+        queue.finish_attempt("a", second, 1).await;
         assert_eq!(queue.state(last).await, State::Cancelled);
         assert_eq!(queue.state(after_last).await, State::Cancelled);
         // After a retry of all, they wait again.
@@ -197,7 +199,7 @@ async fn task_waits_for_others_and_is_cancelled_when_one_fails() {
         assert_eq!(queue.retry(&[second, last, after_last]).await, 3);
         for id in [second, last, after_last] {
             assert_eq!(queue.work("a").await, [id]);
-            queue.end("a", id, 0).await;
+            queue.finish_attempt("a", id, 0).await;
             assert_eq!(queue.state(id).await, State::Succeeded);
         }
         // A task can only wait for one that exists, so no tasks wait for each other.
@@ -209,7 +211,7 @@ async fn task_waits_for_others_and_is_cancelled_when_one_fails() {
 }
 
 #[tokio::test]
-async fn task_for_every_worker_ends_after_its_last_part() {
+async fn task_for_every_worker_finishes_after_its_last_subtask() {
     on_each_database(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x","target":"all"}"#).await.unwrap();
         let start = async |txn: &mut Transaction<'_>| txn.start_on_all_workers().await;
@@ -220,31 +222,31 @@ async fn task_for_every_worker_ends_after_its_last_part() {
         }
         queue.change(start).await.unwrap();
         for worker in ["a", "b"] {
-            let part = queue.work(worker).await[0];
-            queue.end(worker, part, 1).await;
-            queue.retry(&[part]).await;
-            assert_eq!(queue.work(worker).await, [part]);
-            queue.end(worker, part, 0).await;
+            let subtask = queue.work(worker).await[0];
+            queue.finish_attempt(worker, subtask, 1).await;
+            queue.retry(&[subtask]).await;
+            assert_eq!(queue.work(worker).await, [subtask]);
+            queue.finish_attempt(worker, subtask, 0).await;
         }
         assert_eq!(queue.state(id).await, State::Running);
         queue.change(async |txn| txn.lose("c", "lost").await).await.unwrap();
-        let Details { task, parts, .. } = queue.details(id).await;
+        let Details { task, subtasks, .. } = queue.details(id).await;
         assert_eq!((task.state, &*task.reason), (State::Failed, "it did not succeed on 1 worker"));
-        let reasons: Vec<_> = parts.iter().map(|part| &*part.reason).collect();
+        let reasons: Vec<_> = subtasks.iter().map(|subtask| &*subtask.reason).collect();
         assert_eq!(reasons, ["", "", "the worker is gone"]);
         queue.retry(&[id]).await;
         assert_eq!(queue.state(id).await, State::Failed, "the worker is still gone");
         queue.renew("c", 1, []).await;
-        assert_eq!(queue.retry(&[id, parts[2].id]).await, 1);
-        assert_eq!(queue.work("c").await, [parts[2].id]);
-        queue.end("c", parts[2].id, 0).await;
+        assert_eq!(queue.retry(&[id, subtasks[2].id]).await, 1);
+        assert_eq!(queue.work("c").await, [subtasks[2].id]);
+        queue.finish_attempt("c", subtasks[2].id, 0).await;
         assert_eq!(queue.state(id).await, State::Succeeded);
     })
     .await;
 }
 
 #[tokio::test]
-async fn same_key_returns_the_first_task_and_refuses_another_command() {
+async fn same_key_returns_the_first_task_and_rejects_another_command() {
     on_each_database(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x","key":"once"}"#).await.unwrap();
         assert_eq!(queue.submit(r#"{"cmd":"x","key":"once"}"#).await.unwrap(), id);
@@ -262,27 +264,31 @@ async fn lost_worker_reports_nothing_and_its_task_is_queued_again() {
         let id = queue.submit(r#"{"cmd":"x"}"#).await.unwrap();
         for attempt in 1..20 {
             assert_eq!(queue.work("a").await, [id]);
-            let run = Run { task: id, attempt };
-            // The order was lost, so it is repeated. Another attempt is not this worker's.
-            let unknown = Run { task: id, attempt: attempt + 1 };
-            let standing = queue.renew("a", 2, [unknown]).await.unwrap();
-            assert_eq!((standing.missing[0].0, &*standing.lost), (run, &[unknown][..]));
-            // A heartbeat has arrived since somebody counted them.
+            let attempt_id = AttemptId { task: id, attempt };
+            // The assignment was lost, so it is repeated. The other attempt is not this worker's.
+            let unknown = AttemptId { task: id, attempt: attempt + 1 };
+            let reconciliation = queue.renew("a", 2, [unknown]).await.unwrap();
+            assert_eq!(
+                (reconciliation.missing[0].0, &*reconciliation.lost),
+                (attempt_id, &[unknown][..])
+            );
+            // A heartbeat has arrived since the master counted them.
             queue.change(async |txn| txn.expire("a", 0).await).await.unwrap();
-            assert!(queue.renew("a", 3, [run]).await.is_some());
+            assert!(queue.renew("a", 3, [attempt_id]).await.is_some());
             queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
-            assert!(queue.renew("a", 3, [run]).await.is_none());
+            assert!(queue.renew("a", 3, [attempt_id]).await.is_none());
             let chunk = Chunk { data: b"late".into(), is_error: false };
-            let write =
-                async |txn: &mut Transaction<'_>| txn.write_output("a", run, 1, &chunk).await;
+            let write = async |txn: &mut Transaction<'_>| {
+                txn.write_output("a", attempt_id, 1, &chunk).await
+            };
             queue.change(write).await.unwrap();
-            queue.end("a", id, 0).await;
+            queue.finish_attempt("a", id, 0).await;
             assert_eq!(queue.state(id).await, State::Queued);
             assert_eq!(queue.reader.output(id, attempt, 0).await.unwrap(), []);
         }
         queue.work("a").await;
         queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
-        assert_eq!(queue.state(id).await, State::Failed, "it may be what ends the workers");
+        assert_eq!(queue.state(id).await, State::Failed, "it may be what kills the workers");
         queue.retry(&[id]).await;
         queue.work("a").await;
         queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
@@ -292,22 +298,31 @@ async fn lost_worker_reports_nothing_and_its_task_is_queued_again() {
 }
 
 #[tokio::test]
-async fn task_that_a_busy_worker_returned_is_not_given_ahead_again() {
+async fn task_that_a_busy_worker_returned_is_not_prefetched_again() {
     on_each_database(async |mut queue| {
         let task = queue.submit(r#"{"cmd":"x"}"#).await.unwrap();
         queue.renew("a", 1, []).await;
-        let mut lease = async |ahead| {
-            let lease = queue.change(async |txn| txn.lease("", "a", "a", 1, ahead).await);
-            let runs = lease.await.unwrap().into_iter().map(|(run, _)| run).collect::<Vec<_>>();
-            let end = End { returned: true, reason: "busy".into(), ..End::default() };
-            for run in &runs {
-                queue.change(async |txn| txn.end("a", *run, &end).await).await.unwrap();
+        let mut lease = async |prefetch| {
+            let lease = queue.change(async |txn| txn.lease("", "a", "a", 1, prefetch).await);
+            let attempt_ids = lease
+                .await
+                .unwrap()
+                .into_iter()
+                .map(|(attempt_id, _)| attempt_id)
+                .collect::<Vec<_>>();
+            let result =
+                AttemptResult { requeue: true, reason: "busy".into(), ..AttemptResult::default() };
+            for attempt_id in &attempt_ids {
+                queue
+                    .change(async |txn| txn.finish_attempt("a", *attempt_id, &result).await)
+                    .await
+                    .unwrap();
             }
-            runs
+            attempt_ids
         };
-        assert_eq!(lease(true).await, [Run { task, attempt: 1 }]);
+        assert_eq!(lease(true).await, [AttemptId { task, attempt: 1 }]);
         assert_eq!(lease(true).await, []);
-        assert_eq!(lease(false).await, [Run { task, attempt: 2 }]);
+        assert_eq!(lease(false).await, [AttemptId { task, attempt: 2 }]);
     })
     .await;
 }
@@ -321,24 +336,24 @@ async fn overlapping_runs_of_a_schedule_are_skipped_queued_or_replaced() {
             let json = r#"{"name":"it","cron":"* * * * *","spec":{"cmd":"x","labels":{"a":"b"}}}"#;
             let schedule = Schedule { overlap, ..serde_json::from_str(json).unwrap() };
             queue.change(async |txn| txn.put_schedule(&schedule).await).await.unwrap();
-            // No master ran for some time: this makes up for it once.
-            queue.pass(600_000).await;
+            // No master ran for ten minutes: the schedule catches up with one task.
+            queue.advance(600_000).await;
             let first = queue.work("a").await;
             assert_eq!(first.len(), 1, "{overlap:?}");
-            queue.pass(60_000).await;
+            queue.advance(60_000).await;
             let filter = Filter { state: Some(State::Queued), ..Filter::default() };
             let waiting = queue.reader.list(&filter, 0, 0).await.unwrap().len();
             assert_eq!(waiting, usize::from(overlap != Overlap::Skip), "{overlap:?}");
             if overlap == Overlap::Queue {
                 queue.page(Action::Cancel, &filter, 0).await;
             }
-            queue.pass(60_000).await;
+            queue.advance(60_000).await;
             assert_eq!(queue.work("a").await, NONE, "the first one has not ended");
             let is_cancelled = queue.renew("a", 2, []).await.unwrap().cancelled.len();
             assert_eq!(is_cancelled, usize::from(overlap == Overlap::Replace), "{overlap:?}");
-            queue.end("a", first[0], 1).await;
+            queue.finish_attempt("a", first[0], 1).await;
             for id in queue.work("a").await {
-                queue.end("a", id, 0).await;
+                queue.finish_attempt("a", id, 0).await;
             }
         }
         let labels = [("a".to_owned(), "b".to_owned())].into();
@@ -404,9 +419,9 @@ async fn tasks_of_different_targets_run_by_priority_and_age() {
 }
 
 #[tokio::test]
-async fn size_limit_holds_for_schedules_but_not_for_parts() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut queue = Queue::open(folder.path().join("tasks.db").to_str().unwrap()).await;
+async fn size_limit_applies_to_schedules_but_not_to_subtasks() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut queue = Queue::open(directory.path().join("tasks.db").to_str().unwrap()).await;
     let spec = |length| format!(r#"{{"cmd":"{}","target":"all"}}"#, "x".repeat(length));
     queue.submit(&spec(SPEC_LIMIT - spec(0).len())).await.unwrap();
     queue.renew("a", 1, []).await;

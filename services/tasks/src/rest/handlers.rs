@@ -1,4 +1,4 @@
-//! One function for each request.
+//! One handler for each REST endpoint.
 
 #![allow(unused_qualifications, reason = "utoipa generates them")]
 
@@ -20,9 +20,9 @@ use crate::queue::{Action, Error};
 use crate::schedule::Schedule;
 use crate::task::{Details, Event, Filter, Labels, Spec, State as TaskState, Task, Worker};
 
-type Answer = Result<Response, Problem>;
+type HandlerResult = Result<Response, Problem>;
 
-/// The answer to a submission.
+/// The response to a submission.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Accepted {
     /// Always `ok`.
@@ -33,14 +33,14 @@ pub(crate) struct Accepted {
     state: TaskState,
 }
 
-/// How many tasks were changed.
+/// The number of changed tasks.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Changed {
     /// The number of tasks.
     count: u64,
 }
 
-/// Which tasks to list.
+/// The query parameters that select tasks.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(default, deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -57,11 +57,11 @@ pub(crate) struct Page {
     command: String,
     /// Only tasks with a smaller id: the smallest of the last page.
     before: i64,
-    /// The most tasks to return, 1,000 at most.
+    /// The maximum number of tasks to return, up to 1,000.
     limit: u32,
 }
 
-/// Which output to return.
+/// The query parameters that select output.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(default, deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -82,13 +82,17 @@ fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<T, Pro
 }
 
 fn id(text: &str) -> Result<i64, Problem> {
-    text.parse().map_err(|_| Error::Missing(format!("{text}: no id of a task")).into())
+    text.parse().map_err(|_| Error::NotFound(format!("{text}: not a task id")).into())
 }
 
 /// Submit a task
 #[utoipa::path(post, path = "/tasks", request_body = Spec,
     responses((status = 202, body = Accepted), (status = "4XX", body = Problem)))]
-pub(super) async fn submit(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Answer {
+pub(super) async fn submit(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> HandlerResult {
     let spec: Spec = parse(&headers, &body)?;
     let has_key = !spec.key.is_empty();
     let id = api.master.submit(spec).await?;
@@ -104,7 +108,7 @@ pub(super) async fn submit(State(api): State<Api>, headers: HeaderMap, body: Byt
 /// List tasks, the newest first
 #[utoipa::path(get, path = "/tasks", params(Page),
     responses((status = 200, body = Vec<Task>), (status = "4XX", body = Problem)))]
-pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> Answer {
+pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> HandlerResult {
     let pairs = page.labels.split(',').filter(|pair| !pair.is_empty());
     let labels = pairs.map(|pair| {
         let reason = || Error::Invalid("labels".into(), format!("`{pair}`: give NAME=VALUE"));
@@ -120,15 +124,15 @@ pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> An
 /// Show a task
 #[utoipa::path(get, path = "/tasks/{id}", params(("id" = i64, Path)),
     responses((status = 200, body = Details), (status = "4XX", body = Problem)))]
-pub(super) async fn show(State(api): State<Api>, Path(task): Path<String>) -> Answer {
+pub(super) async fn show(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     Ok(axum_json(&api.master.reader().details(id(&task)?).await?))
 }
 
 /// The output of a task
 ///
 /// With `Accept: text/event-stream`, events `output`, `error` (standard error) and `task` follow
-/// until the task has ended: `data` is a JSON text, or the task. Otherwise, all output so far as it
-/// was written.
+/// until the task has finished: `data` is a JSON text, or the task. Otherwise, all output so far
+/// as it was written.
 #[utoipa::path(get, path = "/tasks/{id}/output", params(("id" = i64, Path), Follow),
     responses((status = 200, content((String = "text/plain"), (String = "text/event-stream"))),
         (status = "4XX", body = Problem)))]
@@ -137,7 +141,7 @@ pub(super) async fn output(
     Path(task): Path<String>,
     Query(follow): Query<Follow>,
     headers: HeaderMap,
-) -> Answer {
+) -> HandlerResult {
     let (id, attempt) = (id(&task)?, follow.attempt);
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_live = accepted.is_some_and(|accept| accept.contains("text/event-stream"));
@@ -147,22 +151,22 @@ pub(super) async fn output(
         let events = events.map(move |event| Ok::<_, Infallible>(sent_event(event, &mut tails)));
         return Ok(Sse::new(events).keep_alive(KeepAlive::default()).into_response());
     }
-    let pieces = events.filter_map(|event| match event {
+    let chunks = events.filter_map(|event| match event {
         Ok(Event::Output(chunk)) => Some(Ok(chunk.data)),
         Ok(Event::Task(_)) => None,
         Err(error) => Some(Err(std::io::Error::other(error.to_string()))),
     });
     let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
-    Ok((kind, Body::from_stream(pieces)).into_response())
+    Ok((kind, Body::from_stream(chunks)).into_response())
 }
 
 fn to_json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("answers serialize to JSON")
+    serde_json::to_string(value).expect("responses serialize to JSON")
 }
 
-/// Decodes a piece of output. `tail` keeps an incomplete last character for the next piece.
-fn decode(tail: &mut Vec<u8>, piece: &[u8]) -> String {
-    let mut bytes = [tail.as_slice(), piece].concat();
+/// Decodes a chunk of output. `tail` keeps an incomplete last character for the next chunk.
+fn decode(tail: &mut Vec<u8>, chunk: &[u8]) -> String {
+    let mut bytes = [tail.as_slice(), chunk].concat();
     let last = bytes.utf8_chunks().last().map(|chunk| chunk.invalid()).unwrap_or_default();
     let is_incomplete = str::from_utf8(last).is_err_and(|error| error.error_len().is_none());
     let end = bytes.len() - if is_incomplete { last.len() } else { 0 };
@@ -188,17 +192,17 @@ fn sent_event(event: Result<Event, Error>, tails: &mut [Vec<u8>; 2]) -> SentEven
 /// Cancel a task
 #[utoipa::path(post, path = "/tasks/{id}/cancel", params(("id" = i64, Path)),
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
-pub(super) async fn cancel_one(State(api): State<Api>, Path(task): Path<String>) -> Answer {
+pub(super) async fn cancel_one(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     let ids = vec![id(&task)?];
     let filter = Filter { ids, ..Filter::default() };
     let count = api.master.change_all(filter, Action::Cancel).await?;
     Ok(axum_json(&Changed { count }))
 }
 
-/// Run an ended task again
+/// Retry a finished task
 #[utoipa::path(post, path = "/tasks/{id}/retry", params(("id" = i64, Path)),
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
-pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) -> Answer {
+pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     let ids = vec![id(&task)?];
     let filter = Filter { ids, ..Filter::default() };
     let count = api.master.change_all(filter, Action::Retry).await?;
@@ -208,16 +212,24 @@ pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) 
 /// Cancel all tasks that match a filter
 #[utoipa::path(post, path = "/tasks/cancel", request_body = Filter,
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
-pub(super) async fn cancel(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Answer {
+pub(super) async fn cancel(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> HandlerResult {
     let filter = parse(&headers, &body)?;
     let count = api.master.change_all(filter, Action::Cancel).await?;
     Ok(axum_json(&Changed { count }))
 }
 
-/// Run all tasks again that match a filter and have not succeeded
+/// Retry all tasks that match a filter and have not succeeded
 #[utoipa::path(post, path = "/tasks/retry", request_body = Filter,
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
-pub(super) async fn retry(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Answer {
+pub(super) async fn retry(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> HandlerResult {
     let filter = parse(&headers, &body)?;
     let count = api.master.change_all(filter, Action::Retry).await?;
     Ok(axum_json(&Changed { count }))
@@ -225,29 +237,29 @@ pub(super) async fn retry(State(api): State<Api>, headers: HeaderMap, body: Byte
 
 /// List the workers
 #[utoipa::path(get, path = "/workers", responses((status = 200, body = Vec<Worker>)))]
-pub(super) async fn workers(State(api): State<Api>) -> Answer {
+pub(super) async fn workers(State(api): State<Api>) -> HandlerResult {
     Ok(axum_json(&api.master.reader().workers().await?))
 }
 
-/// Give a worker no more tasks
+/// Stop assigning tasks to a worker
 #[utoipa::path(post, path = "/workers/{name}/drain", params(("name" = String, Path)),
     responses((status = 204), (status = "4XX", body = Problem)))]
-pub(super) async fn drain(State(api): State<Api>, Path(name): Path<String>) -> Answer {
+pub(super) async fn drain(State(api): State<Api>, Path(name): Path<String>) -> HandlerResult {
     api.master.change(name, |txn, name| Box::pin(txn.drain(name, true))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// Give a worker tasks again
+/// Resume assigning tasks to a worker
 #[utoipa::path(post, path = "/workers/{name}/resume", params(("name" = String, Path)),
     responses((status = 204), (status = "4XX", body = Problem)))]
-pub(super) async fn resume(State(api): State<Api>, Path(name): Path<String>) -> Answer {
+pub(super) async fn resume(State(api): State<Api>, Path(name): Path<String>) -> HandlerResult {
     api.master.change(name, |txn, name| Box::pin(txn.drain(name, false))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// List the schedules
 #[utoipa::path(get, path = "/schedules", responses((status = 200, body = Vec<Schedule>)))]
-pub(super) async fn schedules(State(api): State<Api>) -> Answer {
+pub(super) async fn schedules(State(api): State<Api>) -> HandlerResult {
     Ok(axum_json(&api.master.reader().schedules().await?))
 }
 
@@ -260,7 +272,7 @@ pub(super) async fn put_schedule(
     Path(name): Path<String>,
     headers: HeaderMap,
     body: Bytes,
-) -> Answer {
+) -> HandlerResult {
     let schedule: Schedule = parse(&headers, &body)?;
     if !schedule.name.is_empty() && schedule.name != name {
         let reason = format!("the path names `{name}`; give the same name, or none");
@@ -274,7 +286,10 @@ pub(super) async fn put_schedule(
 /// Remove a schedule. Its tasks stay
 #[utoipa::path(delete, path = "/schedules/{name}", params(("name" = String, Path)),
     responses((status = 204), (status = "4XX", body = Problem)))]
-pub(super) async fn remove_schedule(State(api): State<Api>, Path(name): Path<String>) -> Answer {
+pub(super) async fn remove_schedule(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+) -> HandlerResult {
     api.master.change(name, |txn, name| Box::pin(txn.remove_schedule(name))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -282,8 +297,8 @@ pub(super) async fn remove_schedule(State(api): State<Api>, Path(name): Path<Str
 #[cfg(test)]
 mod tests {
     #[test]
-    fn character_split_across_pieces_arrives_whole() {
-        let (mut tail, pieces) = (Vec::new(), [&b"a\xe2"[..], b"\x82", b"\xac\xff"]);
-        assert_eq!(pieces.map(|piece| super::decode(&mut tail, piece)), ["a", "", "€\u{fffd}"]);
+    fn character_split_across_chunks_arrives_whole() {
+        let (mut tail, chunks) = (Vec::new(), [&b"a\xe2"[..], b"\x82", b"\xac\xff"]);
+        assert_eq!(chunks.map(|chunk| super::decode(&mut tail, chunk)), ["a", "", "€\u{fffd}"]);
     }
 }

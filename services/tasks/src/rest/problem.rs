@@ -8,19 +8,19 @@ use utoipa::ToSchema;
 use crate::queue::Error;
 
 const CONTENT_TYPE: &str = "application/problem+json";
-/// The most bytes of a rejection by axum.
+/// The maximum size of a rejection by axum.
 const DETAIL_LIMIT: usize = 4_096;
 
-/// Why a request failed.
+/// The details of a failed request.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Problem {
     /// The status code.
     status: u16,
-    /// Its name.
+    /// The reason phrase of the status code.
     title: &'static str,
-    /// What is wrong with this request.
+    /// A description of the error.
     detail: String,
-    /// The field that is wrong.
+    /// The invalid field.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<String>,
 }
@@ -49,7 +49,7 @@ impl From<Error> for Problem {
             Error::Invalid(field, _) => {
                 Self { field: Some(field), ..Self::new(StatusCode::BAD_REQUEST, detail) }
             }
-            Error::Missing(_) => Self::new(StatusCode::NOT_FOUND, detail),
+            Error::NotFound(_) => Self::new(StatusCode::NOT_FOUND, detail),
             Error::Conflict(_) => Self::new(StatusCode::CONFLICT, detail),
             Error::Database(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         }

@@ -1,11 +1,11 @@
-//! The document's `core.NodeService`, for its old workers. They take tasks that run on every
-//! worker, and tasks for any worker while none of ours is connected. They report nothing, so a task
-//! ends without an exit code when it was sent.
+//! `core.NodeService` of the course document (`docs/origin.md`), for legacy workers. They take
+//! tasks that run on every worker, and untargeted tasks while none of ours is connected. They
+//! report nothing, so a task finishes without an exit code as soon as it is sent.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 
-use proto::compat::core as document;
+use proto::compat::core as compat;
 use proto::compat::core::node_service_server::NodeService;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -14,30 +14,30 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::workers::CONNECTIONS;
-use super::{Answer, Service, heartbeat_interval};
-use crate::master::Order;
+use super::{RpcResult, Service};
+use crate::master::WorkerMessage;
 use crate::queue::{Error, Heartbeat, Result};
-use crate::task::{End, NOT_FOR_LEGACY, Run, SENT, Spec};
+use crate::task::{AttemptId, AttemptResult, NOT_FOR_LEGACY, SENT, Spec};
 
 /// Commands that wait for a slow worker.
 const COMMAND_LIMIT: usize = 64;
 
-type Commands = mpsc::Sender<Result<document::Response, Status>>;
+type Commands = mpsc::Sender<Result<compat::Response, Status>>;
 
 impl Service {
-    /// Does for an old worker what a new one does itself.
+    /// Sends heartbeats and results on behalf of a legacy worker.
     async fn act_as_worker(&self, session: &str, commands: &Commands) -> Result<()> {
-        let (outbox, mut orders) = mpsc::channel(COMMAND_LIMIT);
+        let (outbox, mut messages) = mpsc::channel(COMMAND_LIMIT);
         let mut heartbeat = Heartbeat {
             session: session.to_owned(),
-            worker: format!("old-{}", &session[..8]),
+            worker: format!("legacy-{}", &session[..8]),
             slots: COMMAND_LIMIT as u32,
-            is_old: true,
+            is_legacy: true,
             ..Heartbeat::default()
         };
         let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         self.master.attach(&heartbeat, outbox, connection).await;
-        let mut interval = tokio::time::interval(heartbeat_interval(self.master.lease()));
+        let mut interval = tokio::time::interval(Heartbeat::interval(self.master.lease()));
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -46,13 +46,13 @@ impl Service {
                     let renew = heartbeat.clone();
                     let renewing = self.master.change(renew, |txn, it| Box::pin(txn.renew(it)));
                     if renewing.await?.is_none() {
-                        return Err(Error::Conflict("the lease has ended: connect again".into()));
+                        return Err(Error::Conflict("the lease has expired: reconnect".into()));
                     }
                 }
-                Some(order) = orders.recv() => {
-                    if let Order::Run(runs) = order {
-                        for (run, spec) in runs {
-                            self.send(session, commands, run, &spec).await?;
+                Some(message) = messages.recv() => {
+                    if let WorkerMessage::Assign(tasks) = message {
+                        for (attempt_id, spec) in tasks {
+                            self.send(session, commands, attempt_id, &spec).await?;
                         }
                     }
                 }
@@ -61,37 +61,49 @@ impl Service {
         }
     }
 
-    async fn send(&self, session: &str, commands: &Commands, run: Run, spec: &Spec) -> Result<()> {
+    async fn send(
+        &self,
+        session: &str,
+        commands: &Commands,
+        attempt_id: AttemptId,
+        spec: &Spec,
+    ) -> Result<()> {
         let fields = serde_json::json!(spec);
-        let end = match NOT_FOR_LEGACY.iter().find(|field| fields.get(field).is_some()) {
+        let result = match NOT_FOR_LEGACY.iter().find(|field| fields.get(field).is_some()) {
             Some(field) => {
                 let reason = format!("a legacy worker cannot run a task with `{field}`");
-                End { reason, ..End::default() }
+                AttemptResult { reason, ..AttemptResult::default() }
             }
             None => {
-                let command = document::Response { data: spec.command_line() };
+                let command = compat::Response { data: spec.command_line() };
                 if commands.send(Ok(command)).await.is_err() {
                     return Ok(());
                 }
-                End { exit_code: Some(0), reason: SENT.into(), ..End::default() }
+                AttemptResult {
+                    exit_code: Some(0),
+                    reason: SENT.into(),
+                    ..AttemptResult::default()
+                }
             }
         };
-        let ended = (session.to_owned(), run, end);
+        let ended = (session.to_owned(), attempt_id, result);
         self.master
-            .change(ended, |txn, (session, run, end)| Box::pin(txn.end(session, *run, end)))
+            .change(ended, |txn, (session, attempt_id, result)| {
+                Box::pin(txn.finish_attempt(session, *attempt_id, result))
+            })
             .await
     }
 }
 
 #[tonic::async_trait]
 impl NodeService for Service {
-    type AssignTaskStream = Pin<Box<dyn Stream<Item = Result<document::Response, Status>> + Send>>;
+    type AssignTaskStream = Pin<Box<dyn Stream<Item = Result<compat::Response, Status>> + Send>>;
 
-    async fn report_status(&self, _: Request<document::Request>) -> Answer<document::Response> {
-        Ok(Response::new(document::Response { data: "ok".into() }))
+    async fn report_status(&self, _: Request<compat::Request>) -> RpcResult<compat::Response> {
+        Ok(Response::new(compat::Response { data: "ok".into() }))
     }
 
-    async fn assign_task(&self, _: Request<document::Request>) -> Answer<Self::AssignTaskStream> {
+    async fn assign_task(&self, _: Request<compat::Request>) -> RpcResult<Self::AssignTaskStream> {
         let (commands, responses) = mpsc::channel(COMMAND_LIMIT);
         let (service, mut shutdown) = (self.clone(), self.shutdown.clone());
         tokio::spawn(async move {
@@ -104,7 +116,7 @@ impl NodeService for Service {
                 // The worker may be gone.
                 let _ = commands.send(Err(error.into())).await;
             }
-            // If this fails, the lease ends by itself.
+            // If this fails, the lease expires later.
             let lose = service.master.change(session, |txn, session: &String| {
                 Box::pin(txn.lose(session, "the worker has disconnected"))
             });

@@ -11,28 +11,30 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answer, Service};
+use super::{RpcResult, Service};
 use crate::client::wire;
-use crate::master::{Order, Outbox};
-use crate::queue::{Result, Transaction};
-use crate::task::{End, News, Report, check_labels, check_name};
+use crate::master::{Outbox, WorkerMessage};
+use crate::queue::{Reconciliation, Result, Transaction};
+use crate::task::{AttemptResult, Report, ReportKind, check_labels, check_name};
 
-/// Orders that wait for a slow worker; more are repeated after its next heartbeat.
-const ORDER_LIMIT: usize = 1_024;
+/// Messages that are buffered for a slow worker; more are repeated after its next heartbeat.
+const OUTBOX_LIMIT: usize = 1_024;
 
 /// Numbers all connections of this process.
 pub(super) static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
 async fn record(txn: &mut Transaction<'_>, session: &str, reports: &[Report]) -> Result<()> {
     let mut succeeded = Vec::new();
-    let success = End { exit_code: Some(0), ..End::default() };
-    for Report { run, news } in reports {
-        match news {
-            News::Output(sequence, chunk) => {
-                txn.write_output(session, *run, *sequence, chunk).await?;
+    let success = AttemptResult { exit_code: Some(0), ..AttemptResult::default() };
+    for Report { attempt_id, kind } in reports {
+        match kind {
+            ReportKind::Output(sequence, chunk) => {
+                txn.write_output(session, *attempt_id, *sequence, chunk).await?;
             }
-            News::End(end) if *end == success => succeeded.push(*run),
-            News::End(end) => txn.end(session, *run, end).await?,
+            ReportKind::Finished(result) if *result == success => succeeded.push(*attempt_id),
+            ReportKind::Finished(result) => {
+                txn.finish_attempt(session, *attempt_id, result).await?;
+            }
         }
     }
     txn.succeed(session, &succeeded).await
@@ -48,14 +50,14 @@ struct Connection {
 }
 
 impl Connection {
-    /// Handles messages until the worker closes the connection, or the master is ending.
+    /// Handles messages until the worker closes the connection, or the master shuts down.
     async fn serve(&mut self, mut messages: Streaming<pb::WorkRequest>) -> Result<(), Status> {
         let mut shutdown = self.service.shutdown.clone();
         loop {
             let message = tokio::select! {
                 message = messages.next() => message,
                 () = shutdown.requested() => {
-                    return Err(Status::unavailable("this master is ending: connect again"));
+                    return Err(Status::unavailable("this master is shutting down: reconnect"));
                 }
             };
             let Some(message) = message.transpose()? else { return Ok(()) };
@@ -76,16 +78,16 @@ impl Connection {
         };
         let reports = reports.into_iter().map(wire::read_report).collect::<Parsed<Vec<_>>>()?;
         let master = &self.service.master;
-        for Report { run, news } in &reports {
-            if let News::Output(number, chunk) = news {
-                master.announce(*run, *number, chunk);
+        for Report { attempt_id, kind } in &reports {
+            if let ReportKind::Output(number, chunk) = kind {
+                master.publish_output(*attempt_id, *number, chunk);
             }
         }
         let reports = (session.clone(), reports);
         master
             .change(reports, |txn, (session, reports)| Box::pin(record(txn, session, reports)))
             .await?;
-        self.send(Order::Acknowledged(last_report)).await;
+        self.send(WorkerMessage::Acknowledged(last_report)).await;
         Ok(())
     }
 
@@ -100,18 +102,19 @@ impl Connection {
             self.session = Some(session);
         }
         let number = heartbeat.number;
-        let mut standing = master.change(heartbeat, |txn, it| Box::pin(txn.renew(it))).await?;
-        let missing = standing.as_mut().map(|it| std::mem::take(&mut it.missing));
-        self.send(Order::Renewed(number, standing)).await;
-        for order in Order::run(missing.unwrap_or_default()) {
-            self.send(order).await;
+        let mut reconciliation =
+            master.change(heartbeat, |txn, it| Box::pin(txn.renew(it))).await?;
+        let missing = reconciliation.as_mut().map(|it| std::mem::take(&mut it.missing));
+        self.send(WorkerMessage::Renewed(number, reconciliation)).await;
+        for message in WorkerMessage::assignments(missing.unwrap_or_default()) {
+            self.send(message).await;
         }
         Ok(())
     }
 
-    async fn send(&self, order: Order) {
-        // Fails only when the worker is gone, which the stream of messages tells too.
-        let _ = self.outbox.send(order).await;
+    async fn send(&self, message: WorkerMessage) {
+        // Fails only when the worker has disconnected, which also ends the stream of its messages.
+        let _ = self.outbox.send(message).await;
     }
 }
 
@@ -119,8 +122,11 @@ impl Connection {
 impl WorkerService for Service {
     type WorkStream = Pin<Box<dyn Stream<Item = Result<pb::WorkResponse, Status>> + Send>>;
 
-    async fn work(&self, request: Request<Streaming<pb::WorkRequest>>) -> Answer<Self::WorkStream> {
-        let (outbox, orders) = mpsc::channel(ORDER_LIMIT);
+    async fn work(
+        &self,
+        request: Request<Streaming<pb::WorkRequest>>,
+    ) -> RpcResult<Self::WorkStream> {
+        let (outbox, outgoing) = mpsc::channel(OUTBOX_LIMIT);
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         let (service, messages) = (self.clone(), request.into_inner());
         tokio::spawn(async move {
@@ -131,38 +137,42 @@ impl WorkerService for Service {
                 () = closed.closed() => Ok(()),
             };
             if let Err(status) = served {
-                let _ =
-                    closed.send(Order::Refuse(status.code() as i32, status.message().into())).await;
+                let _ = closed.send(WorkerMessage::Close(status)).await;
             }
             if let Some((session, _)) = connection.session {
                 connection.service.master.detach(session, number).await;
             }
         });
         let lease_ms = self.master.lease().as_millis() as u64;
-        let orders = ReceiverStream::new(orders).map(move |order| write_order(order, lease_ms));
-        Ok(Response::new(Box::pin(orders)))
+        let outgoing =
+            ReceiverStream::new(outgoing).map(move |message| write_message(message, lease_ms));
+        Ok(Response::new(Box::pin(outgoing)))
     }
 }
 
-fn write_order(order: Order, lease_ms: u64) -> Result<pb::WorkResponse, Status> {
+fn write_message(message: WorkerMessage, lease_ms: u64) -> Result<pb::WorkResponse, Status> {
     let mut response = pb::WorkResponse::default();
-    let assignment = |(run, spec)| pb::Assignment {
-        run: Some(wire::write_run(run)),
+    let assignment = |(attempt_id, spec)| pb::Assignment {
+        attempt_id: Some(wire::write_attempt_id(attempt_id)),
         spec: Some(wire::write_spec(spec)),
     };
-    match order {
-        Order::Run(runs) => response.assignments = runs.into_iter().map(assignment).collect(),
-        Order::Stop(run) => response.cancelled.push(wire::write_run(run)),
-        Order::Acknowledged(report) => response.acknowledged = report,
-        Order::Renewed(heartbeat, standing) => {
+    match message {
+        WorkerMessage::Assign(tasks) => {
+            response.assignments = tasks.into_iter().map(assignment).collect();
+        }
+        WorkerMessage::Stop(attempt_id) => {
+            response.cancelled.push(wire::write_attempt_id(attempt_id));
+        }
+        WorkerMessage::Acknowledged(report) => response.acknowledged = report,
+        WorkerMessage::Renewed(heartbeat, reconciliation) => {
             response.heartbeat = heartbeat;
-            if let Some(standing) = standing {
+            if let Some(Reconciliation { cancelled, lost, .. }) = reconciliation {
                 response.lease_ms = lease_ms;
-                response.cancelled = standing.cancelled.into_iter().map(wire::write_run).collect();
-                response.lost = standing.lost.into_iter().map(wire::write_run).collect();
+                response.cancelled = cancelled.into_iter().map(wire::write_attempt_id).collect();
+                response.lost = lost.into_iter().map(wire::write_attempt_id).collect();
             }
         }
-        Order::Refuse(code, message) => return Err(Status::new(code.into(), message)),
+        WorkerMessage::Close(status) => return Err(status),
     }
     Ok(response)
 }

@@ -1,4 +1,4 @@
-//! One attempt of a task, from its order to its end.
+//! Runs one attempt of a task, and reports its output and its result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,15 +7,15 @@ use std::time::Duration;
 use chassis::platform::shim::{Cause, Ended, Launch, Output, clock_ms};
 use tokio::sync::{mpsc, watch};
 
-use super::command::{Guardians, Wish};
+use super::command::{ShimPool, StopMode};
 use super::printer;
-use crate::task::{Chunk, End, News, Report, Run, Spec};
+use crate::task::{AttemptId, AttemptResult, Chunk, Report, ReportKind, Spec};
 
-/// The pause after a shim has failed, so that a short lack of processes or files does not use
-/// up all attempts of a task.
+/// The backoff after a shim has failed, so that a brief shortage of processes or file descriptors
+/// does not use up all attempts of a task.
 const SHIM_BACKOFF: Duration = Duration::from_secs(1);
 
-/// What commands of a worker may do.
+/// The environment and the limits of a worker's commands.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Limits {
     /// The environment variables of every command.
@@ -27,11 +27,11 @@ pub(crate) struct Limits {
     pub(crate) time_limit_ms: Option<u64>,
     /// Time between SIGTERM and SIGKILL.
     pub(crate) grace_ms: u64,
-    /// The most bytes of output that are kept.
+    /// The maximum number of bytes of output that are kept.
     pub(crate) output: usize,
-    /// The most memory of a process, in bytes.
+    /// The maximum memory of a process, in bytes.
     pub(crate) memory: Option<u64>,
-    /// The most processes of the worker's user.
+    /// The maximum number of processes of the worker's user.
     pub(crate) processes: Option<u64>,
 }
 
@@ -40,53 +40,64 @@ pub(crate) struct Limits {
 pub(super) struct Runner {
     pub(super) worker: String,
     pub(super) limits: Limits,
-    pub(super) shims: Guardians,
+    pub(super) shims: ShimPool,
     pub(super) lease_end: watch::Receiver<u64>,
     pub(super) reporter: mpsc::Sender<Report>,
 }
 
 impl Runner {
-    /// Runs an attempt, and reports its output and its end.
-    pub(super) async fn run(self: Arc<Self>, run: Run, spec: Spec, wish: watch::Receiver<Wish>) {
-        let own = [
-            ("TASK_ID", run.task.to_string()),
-            ("TASK_ATTEMPT", run.attempt.to_string()),
+    /// Runs an attempt, and reports its output and its result.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        attempt_id: AttemptId,
+        spec: Spec,
+        stop_mode: watch::Receiver<StopMode>,
+    ) {
+        let variables = [
+            ("TASK_ID", attempt_id.task.to_string()),
+            ("TASK_ATTEMPT", attempt_id.attempt.to_string()),
             ("TASK_WORKER", self.worker.clone()),
         ];
-        let launch = self.launch(spec, own.into());
-        let (pieces, mut output) = mpsc::channel(1);
+        let launch = self.launch(spec, variables.into());
+        let (chunks, mut output) = mpsc::channel(1);
         let executing = async {
             match launch {
-                Ok(launch) => self.execute(launch, wish, pieces).await,
-                Err(reason) => End { reason, ..End::default() },
+                Ok(launch) => self.execute(launch, stop_mode, chunks).await,
+                Err(reason) => AttemptResult { reason, ..AttemptResult::default() },
             }
         };
         let reporting = async {
             let (mut kept, mut dropped, mut number) = (0, 0, 0);
             while let Some(Output { mut data, is_error }) = output.recv().await {
                 let length = data.len();
-                printer::print_head(run.task, kept + dropped, &data);
+                printer::print_head(attempt_id.task, kept + dropped, &data);
                 data.truncate(self.limits.output - kept);
                 kept += data.len();
                 dropped += length - data.len();
                 if !data.is_empty() {
                     number += 1;
-                    self.report(run, News::Output(number, Chunk { data, is_error })).await;
+                    let chunk = Chunk { data, is_error };
+                    self.report(attempt_id, ReportKind::Output(number, chunk)).await;
                 }
             }
             dropped
         };
-        let (end, dropped) = tokio::join!(executing, reporting);
-        self.report(run, News::End(End { dropped_bytes: dropped as i64, ..end })).await;
+        let (result, dropped) = tokio::join!(executing, reporting);
+        let result = AttemptResult { dropped_bytes: dropped as i64, ..result };
+        self.report(attempt_id, ReportKind::Finished(result)).await;
     }
 
-    async fn report(&self, run: Run, news: News) {
-        // Fails only when the worker has ended.
-        let _ = self.reporter.send(Report { run, news }).await;
+    async fn report(&self, attempt_id: AttemptId, kind: ReportKind) {
+        // Fails only when the worker has stopped.
+        let _ = self.reporter.send(Report { attempt_id, kind }).await;
     }
 
-    /// Applies the limits to a command, and adds the variables `own`.
-    pub(super) fn launch(&self, spec: Spec, own: Vec<(&str, String)>) -> Result<Launch, String> {
+    /// Applies the limits to a command, and adds `variables` to its environment.
+    pub(super) fn launch(
+        &self,
+        spec: Spec,
+        variables: Vec<(&str, String)>,
+    ) -> Result<Launch, String> {
         let limits = &self.limits;
         let arguments = match spec.argv.is_empty() {
             true => vec![limits.shell.clone(), "-c".into(), spec.cmd],
@@ -94,7 +105,7 @@ impl Runner {
         };
         if !limits.programs.is_empty() && !limits.programs.contains(&arguments[0]) {
             let (program, allowed) = (&arguments[0], limits.programs.join(", "));
-            return Err(format!("this worker does not run {program}, but {allowed}"));
+            return Err(format!("this worker does not run {program}, only {allowed}"));
         }
         // Too many variables load other code to list them: PATH, LD_PRELOAD, BASH_ENV and so on.
         if !limits.programs.is_empty()
@@ -103,7 +114,7 @@ impl Runner {
             return Err(format!("this worker does not run tasks that set {name}, only TASK_…"));
         }
         let mut environment = limits.environment.clone();
-        environment.extend(own.into_iter().map(|(name, value)| (name.to_owned(), value)));
+        environment.extend(variables.into_iter().map(|(name, value)| (name.to_owned(), value)));
         environment.extend(spec.env);
         Ok(Launch {
             arguments,
@@ -121,47 +132,50 @@ impl Runner {
     async fn execute(
         &self,
         launch: Launch,
-        wish: watch::Receiver<Wish>,
-        pieces: mpsc::Sender<Output>,
-    ) -> End {
+        stop_mode: watch::Receiver<StopMode>,
+        chunks: mpsc::Sender<Output>,
+    ) -> AttemptResult {
         let time_limit_ms = launch.time_limit_ms.unwrap_or_default();
-        let died = |reason: String| End { reason, returned: true, ..End::default() };
-        // After a pause, a task may arrive before the answer that renews the lease.
-        let (mut lease_end, mut early) = (self.lease_end.clone(), wish.clone());
+        let interrupted =
+            |reason: String| AttemptResult { reason, requeue: true, ..AttemptResult::default() };
+        // After a reconnection, a task may arrive before the response that renews the lease.
+        let (mut lease_end, mut stop_requests) = (self.lease_end.clone(), stop_mode.clone());
         tokio::select! {
             _ = lease_end.wait_for(|end| clock_ms() < *end) => (),
-            _ = early.wait_for(|wish| *wish != Wish::Run) => {
-                return died("its worker was stopped".into());
+            _ = stop_requests.wait_for(|mode| *mode != StopMode::KeepRunning) => {
+                return interrupted("its worker was stopped".into());
             }
         }
-        match self.shims.run(launch, lease_end, wish.clone(), pieces).await {
-            Ok(ended) => end(ended, time_limit_ms, *wish.borrow()),
+        match self.shims.run(launch, lease_end, stop_mode.clone(), chunks).await {
+            Ok(ended) => attempt_result(ended, time_limit_ms, *stop_mode.borrow()),
             Err(error) => {
-                let stopped = early.wait_for(|wish| *wish != Wish::Run);
+                let stopped = stop_requests.wait_for(|mode| *mode != StopMode::KeepRunning);
                 let _ = tokio::time::timeout(SHIM_BACKOFF, stopped).await;
-                died(format!("the shim of the command failed: {error}"))
+                interrupted(format!("the shim of the command failed: {error}"))
             }
         }
     }
 }
 
-fn end(ended: Ended, time_limit_ms: u64, wish: Wish) -> End {
+fn attempt_result(ended: Ended, time_limit_ms: u64, stop_mode: StopMode) -> AttemptResult {
     let Ended { code, stopped, failure } = ended;
-    let end = End { exit_code: Some(code), ..End::default() };
+    let result = AttemptResult { exit_code: Some(code), ..AttemptResult::default() };
     match stopped {
         Some(Cause::TimeLimit) => {
             // A command that handles SIGTERM may exit with 0.
             let code = if code == 0 { 124 } else { code };
             let reason = format!("stopped after its time limit of {time_limit_ms} ms");
-            End { exit_code: Some(code), reason, ..end }
+            AttemptResult { exit_code: Some(code), reason, ..result }
         }
-        Some(Cause::Order) if wish == Wish::Cancel => End { cancelled: true, ..end },
+        Some(Cause::Order) if stop_mode == StopMode::Cancel => {
+            AttemptResult { cancelled: true, ..result }
+        }
         Some(Cause::Order) => {
-            End { returned: true, reason: "its worker was stopped".into(), ..end }
+            AttemptResult { requeue: true, reason: "its worker was stopped".into(), ..result }
         }
         Some(Cause::Lease) => {
-            End { returned: true, reason: "its worker lost the master".into(), ..end }
+            AttemptResult { requeue: true, reason: "its worker lost the master".into(), ..result }
         }
-        None => End { reason: failure.unwrap_or_default(), ..end },
+        None => AttemptResult { reason: failure.unwrap_or_default(), ..result },
     }
 }

@@ -3,21 +3,21 @@
 use chassis::telemetry::names::PRIVATE_TARGET;
 use tracing::info;
 
-/// The most bytes that are printed of an attempt whose output the master stores.
+/// The maximum number of bytes that are printed of an attempt whose output the master stores.
 const PRINT_LIMIT: usize = 8 << 10;
 
-/// Prints a piece of output line by line. `task` is `None` for a legacy master, which has no ids.
-pub(super) fn print(task: Option<i64>, piece: &[u8]) {
-    for line in String::from_utf8_lossy(piece).lines() {
+/// Prints a chunk of output line by line. `task` is `None` for a legacy master, which has no ids.
+pub(super) fn print(task: Option<i64>, chunk: &[u8]) {
+    for line in String::from_utf8_lossy(chunk).lines() {
         info!(target: PRIVATE_TARGET, task, "{line}");
     }
 }
 
-/// Prints the part of a piece that is within the limit. `offset` bytes came before it.
-pub(super) fn print_head(task: i64, offset: usize, piece: &[u8]) {
+/// Prints the part of a chunk that is within the limit. `offset` bytes came before it.
+pub(super) fn print_head(task: i64, offset: usize, chunk: &[u8]) {
     let Some(room) = PRINT_LIMIT.checked_sub(offset) else { return };
-    print(Some(task), &piece[..room.min(piece.len())]);
-    if piece.len() > room {
+    print(Some(task), &chunk[..room.min(chunk.len())]);
+    if chunk.len() > room {
         info!(target: PRIVATE_TARGET, task, "`ensemble tasks output {task}` prints the rest");
     }
 }

@@ -1,6 +1,6 @@
-//! A file with the session of a worker. It is locked while the worker or any of its commands lives:
-//! all of them inherit it. So a worker that is started again knows that the last session has ended
-//! with its commands, and its tasks need not wait for the end of the lease.
+//! A file with the session of a worker. It is locked while the worker or any of its commands lives,
+//! because all of them inherit the lock. So a restarted worker knows that the previous session has
+//! ended with its commands, and its tasks need not wait for the lease to expire.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 /// After a worker was killed, its commands end within this time.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// More than a session has.
+/// An upper bound for the length of a session id.
 const SESSION_LIMIT: u64 = 64;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl SessionFile {
     pub(super) async fn open(path: &Path) -> io::Result<(Self, Option<String>)> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
-        // In a folder for all users, the name could be a link to something else.
+        // In a shared directory, the name could be a symbolic link to another file.
         let file = refuse_links(&mut options).mode(0o600).open(path)?;
         if !is_own(&file.metadata()?) {
             return Err(io::Error::other("it belongs to another user"));

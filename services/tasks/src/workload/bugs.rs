@@ -1,5 +1,5 @@
-//! The rules of the job runner that `ensemble test tasks --bug NAME` breaks. The queue is the
-//! real one, in an empty database. Its workers only remember which commands they run.
+//! The bugs that `ensemble test tasks --bug NAME` injects. The queue is the real one, in an empty
+//! database. Its simulated workers only record which commands they run.
 
 use std::time::Duration;
 
@@ -9,40 +9,40 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use sqlx::{AnyConnection, Connection as _};
 
-use super::{NAME, OVERLAP, PAGE, shown};
+use super::{NAME_LABEL, OVERLAP_EXIT_CODE, PAGE, task_json};
 use crate::database::Database;
 use crate::queue::{NewTask, Reader, Result, Transaction};
-use crate::task::{self, End, Filter, Labels, Spec};
+use crate::task::{AttemptId, AttemptResult, Filter, Labels, Spec};
 
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "ignore-lease",
-        about: "The commands of a worker go on when it is lost",
-        run: |seed| run(seed, Some(Rule::StopWithTheWorker)),
+        about: "The commands of a worker keep running when it is lost",
+        run: |seed| run(seed, Some(Bug::IgnoreLease)),
     },
     InjectedBug {
         name: "requeue-on-restart",
         about: "A master that restarts gives running tasks to other workers",
-        run: |seed| run(seed, Some(Rule::KeepLeases)),
+        run: |seed| run(seed, Some(Bug::RequeueOnRestart)),
     },
     InjectedBug {
-        name: "answer-before-commit",
+        name: "respond-before-commit",
         about: "A master accepts a task before it is in the database",
-        run: |seed| run(seed, Some(Rule::CommitFirst)),
+        run: |seed| run(seed, Some(Bug::RespondBeforeCommit)),
     },
     InjectedBug {
         name: "ignore-keys",
-        about: "A master takes a repeated request for another task",
-        run: |seed| run(seed, Some(Rule::RecogniseRepetitions)),
+        about: "A master treats a retried request as a new task",
+        run: |seed| run(seed, Some(Bug::IgnoreKeys)),
     },
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Rule {
-    StopWithTheWorker,
-    KeepLeases,
-    CommitFirst,
-    RecogniseRepetitions,
+enum Bug {
+    IgnoreLease,
+    RequeueOnRestart,
+    RespondBeforeCommit,
+    IgnoreKeys,
 }
 
 const STEPS: u32 = 60;
@@ -56,13 +56,13 @@ struct Command {
     task: String,
     worker: usize,
     session: String,
-    attempt: task::Run,
+    attempt: AttemptId,
 }
 
 struct Cluster {
     connection: AnyConnection,
     random: StdRng,
-    broken: Option<Rule>,
+    bug: Option<Bug>,
     now: Duration,
     run: Run,
     commands: Vec<Command>,
@@ -70,26 +70,26 @@ struct Cluster {
     sessions: [u32; WORKERS],
 }
 
-/// Runs a master that follows all rules but one.
-fn run(seed: u64, broken: Option<Rule>) -> Run {
+/// Runs a master with at most one injected bug.
+fn run(seed: u64, bug: Option<Bug>) -> Run {
     // In a thread of its own, because the caller may have a runtime.
     let running = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime starts").block_on(simulate(seed, broken))
+        runtime.expect("a runtime starts").block_on(simulate(seed, bug))
     });
     running.join().expect("no panic").expect("the database works")
 }
 
-async fn simulate(seed: u64, broken: Option<Rule>) -> Result<Run> {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("tasks.db").display().to_string();
+async fn simulate(seed: u64, bug: Option<Bug>) -> Result<Run> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("tasks.db").display().to_string();
     let database = Database::open(&path).await.expect("an empty database");
     let mut connection = database.connect().await?;
     // Nothing must survive this process.
     sqlx::raw_sql("PRAGMA synchronous = OFF").execute(&mut connection).await?;
     let (random, now) = (StdRng::seed_from_u64(seed), Duration::ZERO);
     let (run, commands, sessions) = (Run::default(), Vec::new(), [0; WORKERS]);
-    let mut cluster = Cluster { connection, random, broken, now, run, commands, sessions };
+    let mut cluster = Cluster { connection, random, bug, now, run, commands, sessions };
     for _ in 0..STEPS {
         cluster.now += STEP;
         cluster.step().await?;
@@ -102,7 +102,7 @@ async fn simulate(seed: u64, broken: Option<Rule>) -> Result<Run> {
         }
     }
     for task in Reader(database.reader.clone()).list(&Filter::default(), 0, PAGE).await? {
-        cluster.record("read", json!({ "id": task.id }), shown(&task));
+        cluster.record("read", json!({ "id": task.id }), task_json(&task));
     }
     Ok(cluster.run)
 }
@@ -119,7 +119,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a change, and keeps it if it is to be durable.
+    /// Makes a change, and commits it if it is durable.
     async fn change<T>(
         &mut self,
         is_durable: bool,
@@ -134,38 +134,38 @@ impl Cluster {
         Ok(changed)
     }
 
-    fn record(&mut self, operation: &'static str, input: Value, answer: Value) {
+    fn record(&mut self, operation: &'static str, input: Value, response: Value) {
         let (began_us, ended_us) = (self.now.as_micros() as u64, self.now.as_micros() as u64);
-        let outcome = Outcome::Answered(answer);
+        let outcome = Outcome::Answered(response);
         let call = Call { client: 0, operation, input, began_us, ended_us, outcome };
         self.run.history.calls.push(call);
     }
 
-    fn tell(&mut self, line: String) {
+    fn log(&mut self, line: String) {
         self.run.story.push((self.now, line));
     }
 
-    /// A client submits a task. If the answer is lost, it repeats the request.
+    /// A client submits a task. If the response is lost, it retries the request.
     async fn submit(&mut self) -> Result<()> {
         let name = (self.run.history.calls.len() + 1).to_string();
-        let key = if self.broken == Some(Rule::RecogniseRepetitions) { "" } else { &name };
+        let key = if self.bug == Some(Bug::IgnoreKeys) { "" } else { &name };
         let (cmd, key) = ("x".to_owned(), key.to_owned());
-        let labels = Labels::from([(NAME.to_owned(), name.clone())]);
+        let labels = Labels::from([(NAME_LABEL.to_owned(), name.clone())]);
         let task = NewTask::new(Spec { cmd, key, labels, ..Spec::default() })?;
         if self.random.random_bool(0.2) {
             self.change(true, async |txn| txn.submit(&task).await).await?;
-            self.tell(format!("the answer for task {name} is lost, so the client asks again"));
+            self.log(format!("the response for task {name} is lost, so the client retries"));
         }
-        let is_lost = self.broken == Some(Rule::CommitFirst) && self.random.random_bool(0.1);
+        let is_lost = self.bug == Some(Bug::RespondBeforeCommit) && self.random.random_bool(0.1);
         let id = self.change(!is_lost, async |txn| txn.submit(&task).await).await?;
         self.record("submit", json!({ "task": name }), json!({ "id": id }));
         if is_lost {
-            self.tell(format!("the master crashes after it has accepted task {name}"));
+            self.log(format!("the master crashes after it has accepted task {name}"));
         }
         Ok(())
     }
 
-    /// A worker begins tasks. Returns their number.
+    /// A worker starts tasks. Returns their number.
     async fn take(&mut self, worker: usize) -> Result<usize> {
         let (name, session) =
             (format!("w{}", worker + 1), format!("{worker}.{}", self.sessions[worker]));
@@ -173,11 +173,11 @@ impl Cluster {
             async |txn: &mut Transaction<'_>| txn.lease("", &session, &name, SLOTS, false).await;
         let leased = self.change(true, lease).await?;
         for (attempt, spec) in &leased {
-            let task = spec.labels[NAME].clone();
-            self.tell(format!("{name} begins task {task}"));
+            let task = spec.labels[NAME_LABEL].clone();
+            self.log(format!("{name} starts task {task}"));
             let is_same = |command: &Command| command.attempt.task == attempt.task;
             if self.commands.iter().any(is_same) {
-                self.end(&session, *attempt, OVERLAP).await?;
+                self.end(&session, *attempt, OVERLAP_EXIT_CODE).await?;
             } else {
                 let (session, attempt) = (session.clone(), *attempt);
                 self.commands.push(Command { task, worker, session, attempt });
@@ -186,9 +186,9 @@ impl Cluster {
         Ok(leased.len())
     }
 
-    async fn end(&mut self, session: &str, attempt: task::Run, exit_code: i32) -> Result<()> {
-        let end = End { exit_code: Some(exit_code), ..End::default() };
-        self.change(true, async |txn| txn.end(session, attempt, &end).await).await
+    async fn end(&mut self, session: &str, attempt: AttemptId, exit_code: i32) -> Result<()> {
+        let result = AttemptResult { exit_code: Some(exit_code), ..AttemptResult::default() };
+        self.change(true, async |txn| txn.finish_attempt(session, attempt, &result).await).await
     }
 
     async fn end_command(&mut self) -> Result<()> {
@@ -200,10 +200,10 @@ impl Cluster {
         self.end(&session, attempt, 0).await
     }
 
-    /// The master gives up a worker that is silent.
+    /// A worker crashes, and its lease expires.
     async fn lose(&mut self, worker: usize) -> Result<()> {
-        self.tell(format!("w{} crashes", worker + 1));
-        if self.broken != Some(Rule::StopWithTheWorker) {
+        self.log(format!("w{} crashes", worker + 1));
+        if self.bug != Some(Bug::IgnoreLease) {
             self.commands.retain(|command| command.worker != worker);
         }
         self.end_session(worker).await
@@ -216,8 +216,8 @@ impl Cluster {
     }
 
     async fn restart(&mut self) -> Result<()> {
-        if self.broken == Some(Rule::KeepLeases) {
-            let forgets = "the master restarts, and forgets who runs task";
+        if self.bug == Some(Bug::RequeueOnRestart) {
+            let forgets = "the master restarts, and forgets the lease of task";
             let lines = self.commands.iter().map(|it| (self.now, format!("{forgets} {}", it.task)));
             self.run.story.extend(lines);
             for worker in 0..WORKERS {
@@ -234,7 +234,7 @@ mod tests {
     use crate::WORKLOAD;
 
     #[test]
-    fn every_flaw_is_caught() {
+    fn every_injected_bug_is_caught() {
         fault_test::assert_bugs_are_caught(&WORKLOAD, 5);
         assert!(fault_test::find(&WORKLOAD, |seed| run(seed, None), 0, 10).is_none());
     }

@@ -17,7 +17,7 @@ use crate::postgres::Postgres;
 
 /// For how many seconds processes are killed. The variable of this name sets another length.
 const TASKS_KILL_SECONDS: u64 = 4;
-/// So many that tasks wait for slots, and workers get some ahead.
+/// Enough clients that tasks wait for slots, and workers prefetch some.
 const CLIENTS: u64 = 64;
 /// How many tasks are checked at once.
 const CHECKS: usize = 8;

@@ -17,19 +17,19 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 pub(crate) const SHORT_LEASE: (&str, &str) = ("TASKS_LEASE_MS", "2000");
 
 pub(crate) struct Cluster {
-    pub(crate) folder: TempDir,
+    pub(crate) directory: TempDir,
     pub(crate) masters: Vec<Option<Process>>,
     pub(crate) workers: Vec<Option<Process>>,
     /// Where each master serves gRPC.
     pub(crate) addresses: Vec<String>,
     pub(crate) rest_addresses: Vec<String>,
-    /// A worker that has its address again knows that the last one with it has ended.
+    /// A worker that restarts on the same address finds the session file of its predecessor.
     pub(crate) worker_addresses: Vec<String>,
     settings: Vec<(&'static str, String)>,
 }
 
 impl Cluster {
-    /// Starts a master and so many workers, with these settings besides the necessary ones.
+    /// Starts a master and this many workers, with these settings besides the necessary ones.
     pub(crate) fn start(workers: usize, settings: &[(&'static str, &str)]) -> Self {
         Self::start_all(1, workers, settings)
     }
@@ -42,7 +42,7 @@ impl Cluster {
     ) -> Self {
         let settings = settings.iter().map(|(name, value)| (*name, (*value).to_owned()));
         let mut cluster = Self {
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             masters: (0..masters).map(|_| None).collect(),
             workers: (0..workers).map(|_| None).collect(),
             addresses: (0..masters).map(|_| free_address()).collect(),
@@ -64,7 +64,7 @@ impl Cluster {
 
     pub(crate) fn start_master(&mut self, index: usize) {
         let mut variables = self.settings(&["TASKS_DATABASE", "TASKS_LEASE_MS"]);
-        let database = self.folder.path().join("tasks.db").display().to_string();
+        let database = self.directory.path().join("tasks.db").display().to_string();
         // First, so that a setting of the test replaces it.
         variables.insert(0, ("TASKS_DATABASE", database));
         variables.push(("TASKS_ADDRESS", self.addresses[index].clone()));
@@ -79,7 +79,7 @@ impl Cluster {
         let names = ["TASKS_SLOTS", "TASKS_OUTPUT_KIB", "TASKS_PROGRAMS", "TASKS_MEMORY_MIB"];
         let mut variables = self.settings(&names);
         variables.push(("PATH", "/usr/local/bin:/usr/bin:/bin".into()));
-        variables.push(("TMPDIR", self.folder.path().display().to_string()));
+        variables.push(("TMPDIR", self.directory.path().display().to_string()));
         variables.push(("TASKS_ID", format!("worker-{}", index + 1)));
         variables.push(("TASKS_ADDRESS", self.worker_addresses[index].clone()));
         variables.push(("TASKS_MASTERS", self.addresses.join(",")));
@@ -102,13 +102,13 @@ impl Cluster {
         Client::new(Connector::new(None), &self.addresses, DEADLINE, None).unwrap()
     }
 
-    /// Waits until there is a task with this id that is as wanted.
-    pub(crate) async fn until(&self, id: i64, is_right: impl Fn(&Task) -> bool) -> Task {
+    /// Waits until the task with this id satisfies a condition.
+    pub(crate) async fn until(&self, id: i64, condition: impl Fn(&Task) -> bool) -> Task {
         let (client, started) = (self.client(), Instant::now());
         let filter = Filter { ids: vec![id], ..Filter::default() };
         loop {
             let tasks = client.list(filter.clone(), 0, 0).await.unwrap();
-            if let Some(task) = tasks.iter().find(|task| is_right(task)) {
+            if let Some(task) = tasks.iter().find(|task| condition(task)) {
                 return task.clone();
             }
             assert!(started.elapsed() < DEADLINE, "{tasks:?}");

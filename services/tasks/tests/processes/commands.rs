@@ -29,7 +29,7 @@ async fn run_behaves_like_a_command_here() {
 }
 
 #[tokio::test]
-async fn strange_output_arrives_as_it_was_written() {
+async fn binary_and_large_output_arrives_as_it_was_written() {
     let cluster = Cluster::start(1, &[("TASKS_OUTPUT_KIB", "256")]);
     let client = cluster.client();
     let read = async |command: &str, input: &str| {
@@ -48,9 +48,9 @@ async fn strange_output_arrives_as_it_was_written() {
     };
     let text = "ü".repeat(100_000);
     assert_eq!(read("cat; printf '\\377\\0' >&2", &text).await, (text.into(), vec![255, 0], 0));
-    // Without input it reads nothing instead of waiting for ever.
+    // Without input, a command reads the end of file instead of waiting forever.
     assert_eq!(read("cat", "").await, (vec![], vec![], 0));
-    // What it leaves behind ends with it, instead of keeping its output open.
+    // Background processes are killed with the command, instead of keeping its output open.
     let left = "sleep 1000 & setsid sleep 1000 & echo left";
     assert_eq!(read(left, "").await, (b"left\n".into(), vec![], 0));
     let (output, _, dropped) = read("head -c 2000000 /dev/zero", "").await;
@@ -65,8 +65,8 @@ async fn worker_limits_programs_and_their_memory() {
     let cluster = Cluster::start(1, &settings);
     let shell = cluster.shell();
     assert_eq!(shell.succeed("run -e TASK_A=b -- echo a b").await.text, "a b\n");
-    for refused in ["run -- id", "run -- rm -r x", "run -e PATH=/tmp -- echo a"] {
-        let reason = shell.fail(refused, 1).await;
+    for rejected in ["run -- id", "run -- rm -r x", "run -e PATH=/tmp -- echo a"] {
+        let reason = shell.fail(rejected, 1).await;
         assert!(reason.contains("this worker does not run"), "{reason}");
     }
     shell.succeed("run -- dd if=/dev/zero of=/dev/null count=1 bs=10M").await;
@@ -96,7 +96,7 @@ async fn task_runs_where_most_slots_are_free_or_where_it_must() {
 }
 
 #[tokio::test]
-async fn schedules_make_tasks() {
+async fn schedules_create_tasks() {
     let cluster = Cluster::start(1, &[]);
     let shell = cluster.shell();
     let reason = shell.fail("schedule add often always -- true", 1).await;

@@ -1,4 +1,4 @@
-//! Workers and masters of the document, beside ours.
+//! Tests with the workers and masters of the course document (`docs/origin.md`).
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -27,7 +27,7 @@ async fn next(commands: &mut Streaming<Command>) -> String {
 }
 
 #[tokio::test]
-async fn old_worker_receives_bare_commands_while_none_of_ours_is_connected() {
+async fn legacy_worker_receives_bare_commands_while_none_of_ours_is_connected() {
     let mut cluster = Cluster::start(1, &[]);
     let tasks = cluster.client();
     let first = tasks.submit(shell_command("true")).await.unwrap();
@@ -80,8 +80,8 @@ async fn output_is_on_the_console_of_the_worker_but_not_for_observers() {
 #[tokio::test]
 async fn workers_without_settings_start_side_by_side() {
     let cluster = Cluster::start(0, &[]);
-    let folder = cluster.folder.path().display().to_string();
-    let variables = [("TASKS_MASTERS", cluster.addresses[0].clone()), ("TMPDIR", folder)];
+    let directory = cluster.directory.path().display().to_string();
+    let variables = [("TASKS_MASTERS", cluster.addresses[0].clone()), ("TMPDIR", directory)];
     let start = || Process::start(env!("CARGO_BIN_EXE_task-worker"), variables.clone());
     let workers = [start(), start()];
     let listed = wait::until(&workers[1], async || {
@@ -92,7 +92,7 @@ async fn workers_without_settings_start_side_by_side() {
 }
 
 #[tokio::test]
-async fn submit_falls_back_to_the_rest_port_of_an_old_master() {
+async fn submit_falls_back_to_the_rest_port_of_a_legacy_master() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let shell = Shell::new(&tasks::COMMANDS, &[listener.local_addr().unwrap().to_string()]);
     let (sender, mut bodies) = mpsc::channel(2);
@@ -108,17 +108,17 @@ async fn submit_falls_back_to_the_rest_port_of_an_old_master() {
             }
         }
     });
-    let refused = shell.fail("submit --directory /tmp -- id", 1).await;
-    assert!(refused.contains("no options"), "{refused}");
+    let rejected = shell.fail("submit --directory /tmp -- id", 1).await;
+    assert!(rejected.contains("no options"), "{rejected}");
     assert_eq!(shell.run("submit -- echo hello").await.text.trim(), "sent");
     assert!(bodies.recv().await.unwrap().ends_with(r#"{"cmd":"echo hello"}"#));
 }
 
 /// Sends one command, and nothing more. Like a server in Go, it sends no headers before that.
-struct OldMaster(String);
+struct LegacyMaster(String);
 
 #[tonic::async_trait]
-impl NodeService for OldMaster {
+impl NodeService for LegacyMaster {
     type AssignTaskStream = Pin<Box<dyn Stream<Item = Result<Command, Status>> + Send>>;
 
     async fn report_status(&self, _: Request<Action>) -> Result<Response<Command>, Status> {
@@ -137,9 +137,9 @@ impl NodeService for OldMaster {
 }
 
 #[tokio::test]
-async fn worker_prints_the_output_of_commands_from_an_old_master() {
+async fn worker_prints_the_output_of_commands_from_a_legacy_master() {
     let mut master = Server::bind().await;
-    let service = NodeServiceServer::new(OldMaster("echo hello world".into()));
+    let service = NodeServiceServer::new(LegacyMaster("echo hello world".into()));
     master.serve(tonic::transport::Server::builder().add_service(service)).await;
     for (programs, logged) in [("", "\"message\":\"hello world\""), ("id", "does not run")] {
         let variables = [

@@ -39,22 +39,21 @@ async fn until(what: &str, is_true: impl Fn() -> bool) {
 
 struct LongTask {
     id: i64,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl LongTask {
     /// Starts one, and waits until it writes.
     async fn start(cluster: &Cluster) -> Self {
-        let folder = cluster.folder.path().to_owned();
-        let directory = folder.display().to_string();
-        let spec = Spec { directory, ..shell_command(ALIVE) };
-        let task = Self { id: cluster.client().submit(spec).await.unwrap(), folder };
+        let directory = cluster.directory.path().to_owned();
+        let spec = Spec { directory: directory.display().to_string(), ..shell_command(ALIVE) };
+        let task = Self { id: cluster.client().submit(spec).await.unwrap(), directory };
         task.until_alive(1).await;
         task
     }
 
     fn attempts(&self) -> Vec<u32> {
-        let text = fs::read_to_string(self.folder.join("alive")).unwrap_or_default();
+        let text = fs::read_to_string(self.directory.join("alive")).unwrap_or_default();
         text.lines().map(|line| line.parse().unwrap()).collect()
     }
 
@@ -65,7 +64,7 @@ impl LongTask {
 
     /// Lets the task end, and checks that no attempt wrote after the next one had begun.
     async fn end(self, cluster: &Cluster, attempts: impl RangeBounds<u32>) {
-        fs::write(self.folder.join("go"), "").unwrap();
+        fs::write(self.directory.join("go"), "").unwrap();
         let task = cluster.until(self.id, |task| task.state.is_final()).await;
         assert!(task.state == State::Succeeded && attempts.contains(&task.attempt), "{task:?}");
         assert!(self.attempts().is_sorted(), "two attempts ran at the same time");
@@ -81,7 +80,7 @@ async fn task_of_a_killed_worker_runs_at_once_when_the_worker_is_started_again()
     cluster.workers[0] = None;
     // A new worker waits only briefly for the commands of the last one.
     let name = format!("ensemble-task-worker-{}", cluster.worker_addresses[0]).replace(':', "-");
-    let session = fs::File::open(task.folder.join(name)).unwrap();
+    let session = fs::File::open(task.directory.join(name)).unwrap();
     until("the commands have ended", || session.try_lock().is_ok()).await;
     session.unlock().unwrap();
     cluster.start_worker(0);
@@ -104,7 +103,7 @@ async fn frozen_worker_loses_its_task_before_another_one_begins() {
 }
 
 #[tokio::test]
-async fn task_goes_on_while_the_master_is_killed_and_started_again() {
+async fn task_keeps_running_while_the_master_is_killed_and_started_again() {
     let mut cluster = Cluster::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     for _ in 0..3 {
@@ -119,14 +118,14 @@ async fn task_goes_on_while_the_master_is_killed_and_started_again() {
 async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
     let mut cluster = Cluster::start(1, &[SHORT_LEASE]);
     let task = LongTask::start(&cluster).await;
-    // The master will be away for longer than the deadline of this client.
+    // The master will be down for longer than the deadline of this client.
     let following = wait::until(cluster.masters[0].as_ref().unwrap(), async || {
         let mut output = cluster.execute("output 1 --follow", Duration::from_millis(500));
         (!matches!(output.next().await?, Output::Failure(_))).then_some(output)
     });
     let following = tokio::spawn(following.await.collect::<Vec<_>>());
     cluster.masters[0] = None;
-    let pid = || fs::read_to_string(task.folder.join("pid")).unwrap();
+    let pid = || fs::read_to_string(task.directory.join("pid")).unwrap();
     until("the command is stopped", || !Path::new(&format!("/proc/{}/cwd", pid().trim())).exists())
         .await;
     cluster.start_master(0);
@@ -137,7 +136,7 @@ async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
 }
 
 #[tokio::test]
-async fn worker_that_cannot_start_a_guardian_pauses_between_attempts() {
+async fn worker_that_cannot_start_a_shim_backs_off_between_attempts() {
     let cluster = Cluster::start(1, &[LONG_LEASE]);
     let (client, worker) = (cluster.client(), cluster.workers[0].as_ref().unwrap());
     wait::until(worker, async || client.workers().await.unwrap().pop()).await;
@@ -152,14 +151,14 @@ async fn worker_that_cannot_start_a_guardian_pauses_between_attempts() {
 async fn cancelled_task_leaves_no_process_behind() {
     let cluster = Cluster::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
-    let answer = cluster.shell().succeed(&format!("cancel {}", task.id)).await;
-    assert_eq!(answer.text, "1 cancelled\n");
+    let response = cluster.shell().succeed(&format!("cancel {}", task.id)).await;
+    assert_eq!(response.text, "1 cancelled\n");
     cluster.until(task.id, |task| task.state == State::Cancelled).await;
-    // The file was written by all of its processes, so nobody writes to it now.
-    fs::remove_file(task.folder.join("alive")).unwrap();
+    // All processes of the task wrote to this file, so any survivor would create it again.
+    fs::remove_file(task.directory.join("alive")).unwrap();
     let id = cluster.client().submit(shell_command("sleep 0.2")).await.unwrap();
     cluster.until(id, |task| task.state == State::Succeeded).await;
-    assert!(!Path::new(&task.folder.join("alive")).exists());
+    assert!(!Path::new(&task.directory.join("alive")).exists());
 }
 
 #[tokio::test]
@@ -178,7 +177,7 @@ async fn stopped_worker_drains_and_returns_what_takes_too_long() {
 }
 
 #[tokio::test]
-async fn full_disk_refuses_new_tasks_while_running_ones_go_on() {
+async fn full_disk_rejects_new_tasks_while_running_ones_continue() {
     let cluster = Cluster::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     let master = Pid::from_child(&cluster.masters[0].as_ref().unwrap().child);
@@ -192,15 +191,15 @@ async fn full_disk_refuses_new_tasks_while_running_ones_go_on() {
         let (session, name) = ("other".to_owned(), "other".to_owned());
         let heartbeat = Some(pb::Heartbeat { session, name, number, ..pb::Heartbeat::default() });
         let messages = tokio_stream::once(pb::WorkRequest { heartbeat, ..Default::default() });
-        let answers = WorkerServiceClient::new(channel.clone()).work(messages).await.unwrap();
-        answers.into_inner().message().await.unwrap().unwrap().lease_ms
+        let responses = WorkerServiceClient::new(channel.clone()).work(messages).await.unwrap();
+        responses.into_inner().message().await.unwrap().unwrap().lease_ms
     };
     renew(1).await;
     limit_files(Some(0));
     let spec = pb::Spec { command: "true".into(), ..pb::Spec::default() };
     let request = pb::SubmitRequest { spec: Some(spec) };
-    let refused = TaskServiceClient::new(channel.clone()).submit(request).await.unwrap_err();
-    assert!(refused.message().starts_with("the database does not work: "), "{refused}");
+    let rejected = TaskServiceClient::new(channel.clone()).submit(request).await.unwrap_err();
+    assert!(rejected.message().starts_with("the database is unavailable: "), "{rejected}");
     assert!(renew(2).await > 0, "leases are still renewed");
     limit_files(None);
     task.end(&cluster, 1..=1).await;

@@ -6,7 +6,7 @@
 mod chaos;
 mod cluster;
 mod commands;
-mod documents;
+mod compat;
 // These tests need prlimit, /proc and the program setsid.
 #[cfg(target_os = "linux")]
 mod failures;

@@ -1,5 +1,5 @@
 //! A PostgreSQL server for tests. Debian's package `postgresql` has the programs; where they are
-//! absent, tests say so and use SQLite alone.
+//! absent, tests print a note and use only SQLite.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -12,21 +12,21 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// The user `nobody`: PostgreSQL refuses to run as root.
+/// The user `nobody`: PostgreSQL does not run as root.
 const NOBODY: u32 = 65534;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Postgres {
-    folder: TempDir,
+    directory: TempDir,
     port: String,
     server: Option<Child>,
 }
 
 fn program(name: &str) -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let folders = versions.map(|version| version.path().join("bin"));
-    let mut folders = folders.chain(["/usr/local/bin".into(), "/usr/bin".into()]);
-    folders.find_map(|folder| Some(folder.join(name)).filter(|file| file.exists()))
+    let directories = versions.map(|version| version.path().join("bin"));
+    let mut directories = directories.chain(["/usr/local/bin".into(), "/usr/bin".into()]);
+    directories.find_map(|directory| Some(directory.join(name)).filter(|file| file.exists()))
 }
 
 impl Postgres {
@@ -38,11 +38,11 @@ impl Postgres {
             io::stderr().write_all(message).unwrap();
             return None;
         };
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let port = address.rsplit_once(':').unwrap().1.to_owned();
-        let mut postgres = Self { folder, port, server: None };
+        let mut postgres = Self { directory, port, server: None };
         if rustix::process::getuid().is_root() {
-            chown(postgres.folder.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+            chown(postgres.directory.path(), Some(NOBODY), Some(NOBODY)).unwrap();
         }
         let mut command = postgres.command(initdb);
         let options =
@@ -55,8 +55,8 @@ impl Postgres {
 
     fn command(&self, program: PathBuf) -> Command {
         let mut command = Command::new(program);
-        command.env_clear().env("PGDATA", self.folder.path().join("data"));
-        command.current_dir(self.folder.path());
+        command.env_clear().env("PGDATA", self.directory.path().join("data"));
+        command.current_dir(self.directory.path());
         if rustix::process::getuid().is_root() {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -72,7 +72,7 @@ impl Postgres {
         let started = Instant::now();
         loop {
             let mut command = self.command(program("postgres").unwrap());
-            // Nothing here ends the operating system, which keeps what was written.
+            // No test crashes the operating system, so writes need no fsync.
             command.args(["-c", "listen_addresses=127.0.0.1", "-c", "fsync=off"]);
             command.args(["-p", &self.port, "-k", ""]);
             let mut server = command.stderr(Stdio::null()).spawn().unwrap();
@@ -90,7 +90,7 @@ impl Postgres {
         }
     }
 
-    /// Kills the server without any chance to write something.
+    /// Kills the server without a clean shutdown.
     pub(crate) fn kill(&mut self) {
         if let Some(mut server) = self.server.take() {
             server.kill().unwrap();

@@ -9,74 +9,74 @@ use testing::process::{Process, free_address};
 
 use crate::cluster::{Cluster, DEADLINE, until_logged};
 
-struct Answer {
+struct Response {
     status: u16,
     head: String,
     body: String,
 }
 
-impl Answer {
+impl Response {
     fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.body))
     }
 }
 
 /// Sends a request with these headers, and reads until the server closes the connection.
-async fn ask(cluster: &Cluster, request: &str, headers: &str, body: &str) -> Answer {
+async fn send(cluster: &Cluster, request: &str, headers: &str, body: &str) -> Response {
     let address = cluster.rest_addresses[0].clone();
     let length = body.len();
     let request = format!(
         "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
          Content-Length: {length}\r\n{headers}\r\n{body}"
     );
-    let asking = tokio::task::spawn_blocking(move || {
+    let exchange = tokio::task::spawn_blocking(move || {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     });
-    let answer = asking.await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let response = exchange.await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    Answer { status, head: head.to_lowercase(), body: body.to_owned() }
+    Response { status, head: head.to_lowercase(), body: body.to_owned() }
 }
 
 const JSON: &str = "Content-Type: application/json\r\n";
 
 #[tokio::test]
-async fn request_of_the_document_runs_a_command() {
+async fn request_of_the_course_document_runs_a_command() {
     let cluster = Cluster::start(1, &[]);
     cluster.client().workers().await.unwrap();
-    let answer = ask(&cluster, "POST /tasks", JSON, r#"{"cmd":"echo hello world"}"#).await;
-    assert_eq!(answer.status, 202, "{}", answer.body);
-    assert!(answer.head.contains("location: /tasks/1"), "{}", answer.head);
-    assert_eq!(answer.json(), json!({ "status": "ok", "id": 1, "state": "queued" }));
+    let response = send(&cluster, "POST /tasks", JSON, r#"{"cmd":"echo hello world"}"#).await;
+    assert_eq!(response.status, 202, "{}", response.body);
+    assert!(response.head.contains("location: /tasks/1"), "{}", response.head);
+    assert_eq!(response.json(), json!({ "status": "ok", "id": 1, "state": "queued" }));
     let events = "Accept: text/event-stream\r\n";
-    let events = ask(&cluster, "GET /tasks/1/output", events, "").await.body;
+    let events = send(&cluster, "GET /tasks/1/output", events, "").await.body;
     assert!(events.contains("event: output\ndata: \"hello world\\n\"\n"), "{events}");
     assert!(events.contains("event: task\ndata: {\"id\":1,\"state\":\"succeeded\""), "{events}");
-    let output = ask(&cluster, "GET /tasks/1/output", "", "").await.body;
+    let output = send(&cluster, "GET /tasks/1/output", "", "").await.body;
     assert!(output.contains("hello world\n"), "{output}");
-    let list = ask(&cluster, "GET /tasks?state=succeeded&command=hello", "", "").await.json();
+    let list = send(&cluster, "GET /tasks?state=succeeded&command=hello", "", "").await.json();
     assert_eq!((&list[0]["exit_code"], &list[1]), (&json!(0), &Value::Null));
-    let retried = ask(&cluster, "POST /tasks/retry", JSON, r#"{"ids":[1]}"#).await.json();
+    let retried = send(&cluster, "POST /tasks/retry", JSON, r#"{"ids":[1]}"#).await.json();
     assert_eq!(retried, json!({ "count": 1 }));
-    let described = ask(&cluster, "GET /openapi.json", "", "").await.json();
+    let described = send(&cluster, "GET /openapi.json", "", "").await.json();
     assert_eq!(described["paths"].as_object().unwrap().len(), 12, "{described}");
     assert_eq!(described["components"]["securitySchemes"]["token"]["scheme"], "bearer");
 }
 
 #[tokio::test]
-async fn wrong_requests_are_answered_with_the_problem() {
+async fn invalid_requests_get_problem_details() {
     let cluster = Cluster::start(0, &[]);
     cluster.client().workers().await.unwrap();
     let cross_site = format!("{JSON}Sec-Fetch-Site: cross-site\r\n");
     let other_origin = format!("{JSON}Origin: http://example.org\r\n");
     let other_name = r#"{"name":"b","cron":"* * * * *","spec":{"cmd":"x"}}"#;
-    for (request, headers, body, status, said) in [
-        ("POST /tasks/1/retry", &*other_origin, "", 403, "another site has sent this"),
+    for (request, headers, body, status, expected) in [
+        ("POST /tasks/1/retry", &*other_origin, "", 403, "cross-site requests"),
         ("POST http://rebound.example/tasks", JSON, r#"{"cmd":"x"}"#, 403, "as localhost"),
         ("POST /tasks?priority=5", JSON, r#"{"cmd":"x"}"#, 400, "no query parameters"),
         ("POST /tasks", JSON, r#"{"cmd":"x","backoff_ms":5}"#, 400, "no effect"),
@@ -86,7 +86,7 @@ async fn wrong_requests_are_answered_with_the_problem() {
         ("POST /tasks", JSON, r#"{"comand":"x"}"#, 400, "unknown field `comand`"),
         ("POST /tasks", JSON, r#"{"cmd":"x","after":[7]}"#, 400, "after: there is no task 7"),
         ("POST /tasks", "", r#"{"cmd":"x"}"#, 415, "the body must be JSON"),
-        ("POST /tasks", &cross_site, r#"{"cmd":"x"}"#, 403, "another site has sent this"),
+        ("POST /tasks", &cross_site, r#"{"cmd":"x"}"#, 403, "cross-site requests"),
         ("POST /tasks/cancel", JSON, "{}", 400, "filter: it is empty"),
         ("POST /tasks", JSON, &" ".repeat((2 << 20) + 1), 413, "length limit"),
         ("GET /tasks/%ff", "", "", 400, "UTF-8"),
@@ -96,31 +96,35 @@ async fn wrong_requests_are_answered_with_the_problem() {
         ("DELETE /tasks", "", "", 405, "see /openapi.json"),
         ("GET /", "", "", 404, "see /openapi.json"),
     ] {
-        let answer = ask(&cluster, request, headers, body).await;
-        assert!(answer.head.contains("content-type: application/problem+json"), "{}", answer.head);
-        let problem = answer.json();
-        assert_eq!((answer.status, &problem["status"]), (status, &json!(status)), "{problem}");
-        assert!(problem["detail"].as_str().unwrap().contains(said), "{request}: {problem}");
+        let response = send(&cluster, request, headers, body).await;
+        assert!(
+            response.head.contains("content-type: application/problem+json"),
+            "{}",
+            response.head
+        );
+        let problem = response.json();
+        assert_eq!((response.status, &problem["status"]), (status, &json!(status)), "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(expected), "{request}: {problem}");
     }
 }
 
 #[tokio::test]
-async fn without_the_token_nobody_is_served() {
+async fn requests_without_the_token_are_rejected() {
     let cluster = Cluster::start(0, &[("TASKS_TOKEN", "a secret token")]);
     until_logged(cluster.masters[0].as_ref().unwrap(), "serving").await;
-    assert_eq!(ask(&cluster, "GET /tasks", "", "").await.status, 401);
-    assert_eq!(ask(&cluster, "GET /health", "", "").await.status, 200);
-    assert_eq!(ask(&cluster, "GET /nothing", "", "").await.status, 404);
-    let refused = Shell::new(&tasks::COMMANDS, &cluster.rest_addresses).fail("list", 1).await;
-    assert!(refused.contains("Authorization: Bearer TOKEN"), "gRPC on the REST port: {refused}");
+    assert_eq!(send(&cluster, "GET /tasks", "", "").await.status, 401);
+    assert_eq!(send(&cluster, "GET /health", "", "").await.status, 200);
+    assert_eq!(send(&cluster, "GET /nothing", "", "").await.status, 404);
+    let rejected = Shell::new(&tasks::COMMANDS, &cluster.rest_addresses).fail("list", 1).await;
+    assert!(rejected.contains("Authorization: Bearer TOKEN"), "gRPC on the REST port: {rejected}");
     let token = "Authorization: Bearer a secret token\r\n";
-    assert_eq!(ask(&cluster, "GET /tasks", token, "").await.status, 200);
-    let refused = cluster.shell().fail("list", 1).await;
-    assert!(refused.contains("Authorization: Bearer TOKEN"), "{refused}");
+    assert_eq!(send(&cluster, "GET /tasks", token, "").await.status, 200);
+    let rejected = cluster.shell().fail("list", 1).await;
+    assert!(rejected.contains("Authorization: Bearer TOKEN"), "{rejected}");
     let (address, master) = (free_address(), cluster.addresses[0].clone());
     let variables = [("TASKS_ADDRESS", address), ("TASKS_MASTERS", master)];
     let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
-    until_logged(&worker, "this master wants the header").await;
+    until_logged(&worker, "this master requires the header").await;
 }
 
 #[tokio::test]
