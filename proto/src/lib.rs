@@ -37,7 +37,7 @@ pub mod ensemble {
         raft,
         /// A hash ring.
         chord,
-        /// A group that spreads rumours.
+        /// A group that spreads rumors.
         gossip,
         /// A job runner.
         tasks,

@@ -1,4 +1,4 @@
-# A group that spreads rumours. An overlay says how many members, and from which image.
+# A group that spreads rumors. An overlay says how many members, and from which image.
 components:
   - ../../components/pod
   - ../../components/spans

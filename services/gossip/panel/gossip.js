@@ -1,4 +1,5 @@
-// Draws the group as a circle, and how the latest rumour spread: who told whom in which round.
+// Draws the group as a circle, and how the latest rumor spread: the sender and the round for each
+// node.
 
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights, edge } from "/page/flights.js";
@@ -13,32 +14,34 @@ export class Drawing {
   constructor(app) {
     this.flights = new Flights();
     this.paths = svg("g");
-    this.tokens = svg("g");
+    this.glyphs = svg("g");
     this.picture = svg(
       "svg.picture#gossip-circle",
       { role: "group", "aria-label": "Members; arrow keys move between them" },
       this.paths,
       this.flights.layer,
-      this.tokens,
+      this.glyphs,
     );
     this.frame = element("div.frame", this.picture);
     this.keyed = new Keyed(
-      this.tokens,
+      this.glyphs,
       (_key, node) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), { radius: unit() * 1.5 }),
-      (token, node) => {
-        token.place(this.spots.get(node.name));
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
+          radius: unit() * 1.5,
+        }),
+      (glyph, node) => {
+        glyph.place(this.positions.get(node.name));
         const round = this.reached.get(node.name)?.round;
         const role = round === undefined ? "" : round === 0 ? "author" : `round ${round}`;
-        token.update(node, app.now, app.chosen === node.key, { role });
+        glyph.update(node, app.now, app.chosen === node.key, { role });
       },
       leave,
     );
     walk(this.picture, () => [...this.keyed.elements.values()]);
-    this.title = element("h3#gossip-rumour");
+    this.title = element("h3#gossip-rumor");
     this.rows = element("tbody#gossip-spread");
-    const heads = ["Node", "Told by", "Round", "After", "Told others"];
-    const head = heads.map((name) => element("th", { scope: "col" }, name));
+    const headings = ["Node", "Received from", "Round", "After", "Messages sent"];
+    const head = headings.map((name) => element("th", { scope: "col" }, name));
     const table = element("table.small", element("thead", element("tr", head)), this.rows);
     this.latest = element("ul#gossip-latest");
     this.element = element(
@@ -48,7 +51,7 @@ export class Drawing {
         "div.stack",
         this.title,
         element("div.scroll", table),
-        element("h3", "Latest rumours"),
+        element("h3", "Latest rumors"),
         this.latest,
       ),
     );
@@ -60,13 +63,13 @@ export class Drawing {
     const width = widthOf(this.frame);
     if (nodes.length === 0 || width === 0) return;
     const key = `${width} ${unit()} ${nodes.map((node) => node.name).join()}`;
-    if (key !== this.laid) {
-      this.laid = key;
-      this.lay(nodes, width);
+    if (key !== this.layoutKey) {
+      this.layoutKey = key;
+      this.layOut(nodes, width);
       this.version = null;
     }
-    if (app.state.nodes !== this.shown) {
-      this.shown = app.state.nodes;
+    if (app.state.nodes !== this.drawnNodes) {
+      this.drawnNodes = app.state.nodes;
       this.draw(
         nodes.map((node) => record(node.view)),
         jumped,
@@ -76,27 +79,27 @@ export class Drawing {
     enter(this.keyed.elements.values());
   }
 
-  lay(nodes, width) {
+  layOut(nodes, width) {
     const size = Math.min(width, unit() * 32);
-    const around = size / 2 - unit() * 3.5;
-    const spot = (_node, at) => {
-      const turn = (at / nodes.length) * 2 * Math.PI;
-      return { x: size / 2 + Math.sin(turn) * around, y: size / 2 - Math.cos(turn) * around };
+    const radius = size / 2 - unit() * 3.5;
+    const position = (_node, at) => {
+      const angle = (at / nodes.length) * 2 * Math.PI;
+      return { x: size / 2 + Math.sin(angle) * radius, y: size / 2 - Math.cos(angle) * radius };
     };
-    this.spots = new Map(nodes.map((node, at) => [node.name, spot(node, at)]));
+    this.positions = new Map(nodes.map((node, at) => [node.name, position(node, at)]));
     set(this.picture, { viewBox: `0 0 ${size} ${size}`, width: size, height: size });
   }
 
-  /** Draws what the author of the latest rumour knows about its spread. */
+  /** Draws what the author of the latest rumor knows about its spread. */
   draw(views, jumped) {
-    const time = (view) => number(list(record(view.spread).version)[0]);
+    const time = (view) => number(record(record(view.spread).version).time);
     const author = views.reduce((best, view) => (time(view) > time(best) ? view : best), {});
     const spread = record(author.spread);
-    const entries = Object.entries(record(spread.reached)).map(([name, how]) => [
+    const entries = Object.entries(record(spread.reached)).map(([name, receipt]) => [
       name,
-      record(how),
+      record(receipt),
     ]);
-    const version = list(spread.version).join(".");
+    const version = `${text(record(spread.version).time)}.${text(record(spread.version).author)}`;
     if (version !== this.version) {
       this.flights.clear();
       this.reached = new Map();
@@ -115,33 +118,43 @@ export class Drawing {
     const texts = list(newest.latest).map((each) => record(each));
     this.latest.replaceChildren(
       ...texts.map((each) =>
-        element("li", element("b", text(list(each.version)[1])), ` ${cut(text(each.text), 80)}`),
+        element(
+          "li",
+          element("b", text(record(each.version).author)),
+          ` ${cut(text(each.text), 80)}`,
+        ),
       ),
     );
   }
 
   show(spread, entries, moving) {
-    const told = entries.filter(([, how]) => number(how.round) > 0);
-    const ends = ([name, how]) => {
-      const [from, to] = [this.spots.get(text(how.from)), this.spots.get(name)];
+    const receivers = entries.filter(([, receipt]) => number(receipt.round) > 0);
+    const ends = ([name, receipt]) => {
+      const [from, to] = [this.positions.get(text(receipt.from)), this.positions.get(name)];
       return from && to ? [edge(from, to, unit() * 2), edge(to, from, unit() * 2)] : null;
     };
     const line = ([from, to]) => svg("line.hop", { x1: from.x, y1: from.y, x2: to.x, y2: to.y });
-    this.paths.replaceChildren(...told.map(ends).filter(Boolean).map(line));
-    for (const entry of moving.filter(([, how]) => number(how.round) > 0)) {
+    this.paths.replaceChildren(...receivers.map(ends).filter(Boolean).map(line));
+    for (const entry of moving.filter(([, receipt]) => number(receipt.round) > 0)) {
       const [from, to] = ends(entry) ?? [];
       const after = (number(entry[1].round) - 1) * ROUND_MS;
       this.flights.launch({ from, to, kind: "request", after, lasts: ROUND_MS });
     }
-    const messages = entries.reduce((sum, [, how]) => sum + number(how.sent), 0);
+    const messages = entries.reduce((sum, [, receipt]) => sum + number(receipt.sent), 0);
     const share = `${entries.length} of ${some(number(spread.members), "member")}`;
-    setText(this.title, `The latest rumour reached ${share} with ${some(messages, "message")}`);
+    setText(this.title, `The latest rumor reached ${share} with ${some(messages, "message")}`);
     const order = ([a, one], [b, two]) =>
       number(one.after_us) - number(two.after_us) || byName(a, b);
-    const cells = ([name, how]) =>
-      number(how.round) === 0
-        ? [name, "its author", "–", "–", number(how.sent)]
-        : [name, text(how.from), number(how.round), span(how.after_us), number(how.sent)];
+    const cells = ([name, receipt]) =>
+      number(receipt.round) === 0
+        ? [name, "its author", "–", "–", number(receipt.sent)]
+        : [
+            name,
+            text(receipt.from),
+            number(receipt.round),
+            span(receipt.after_us),
+            number(receipt.sent),
+          ];
     this.rows.replaceChildren(
       ...entries.sort(order).map((entry) =>
         element(

@@ -1,7 +1,7 @@
 //! The guarantees of the group, checked on the views of its nodes.
 //!
-//! Views come from different moments, and news take time. So members that agree are judged at once,
-//! and members that differ only after nothing has changed for a while.
+//! Views are taken at different moments, and updates take time to spread. So the check passes as
+//! soon as the members agree, and fails only if they still differ after a period without changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,25 +11,25 @@ use serde_json::Value;
 /// Milliseconds without a change after which members must agree.
 const QUIET_MS: u64 = 10_000;
 
-/// The checks, and what the nodes have shown.
+/// The checks, and the latest view of each node.
 #[derive(Debug)]
 pub(crate) struct GossipChecks {
     same_members: Verdict,
-    same_rumours: Verdict,
+    same_rumors: Verdict,
     nodes: BTreeMap<String, Node>,
     /// When something last changed, in observed time.
     changed: u64,
-    /// Whether this state has been judged.
-    is_judged: bool,
+    /// Whether this state has been checked.
+    is_checked: bool,
 }
 
 #[derive(Debug, PartialEq)]
 struct Node {
     name: String,
-    /// The members that it takes for alive, with itself.
+    /// The members that it sees as alive, including itself.
     alive: BTreeSet<String>,
-    /// The hash of what it knows.
-    hash: String,
+    /// The checksum of its store.
+    checksum: String,
     is_faulty: bool,
 }
 
@@ -38,15 +38,15 @@ impl Default for GossipChecks {
         Self {
             same_members: Verdict::new(
                 "gossip/same-members",
-                "Members that see each other agree on who is alive",
+                "Members that see each other agree on the membership",
             ),
-            same_rumours: Verdict::new(
-                "gossip/same-rumours",
-                "Members that see each other know the same rumours and keys in the end",
+            same_rumors: Verdict::new(
+                "gossip/same-rumors",
+                "Members that see each other converge to the same rumors and keys",
             ),
             nodes: BTreeMap::new(),
             changed: 0,
-            is_judged: true,
+            is_checked: true,
         }
     }
 }
@@ -58,29 +58,29 @@ fn read(node: &Observation) -> Option<Node> {
     Some(Node {
         name: node.name.to_owned(),
         alive: alive.map(|(name, _)| name.clone()).collect(),
-        hash: view.get("hash").and_then(Value::as_str)?.to_owned(),
+        checksum: view.get("checksum").and_then(Value::as_str)?.to_owned(),
         is_faulty: node.faulty,
     })
 }
 
 impl Checks for GossipChecks {
     fn observe(&mut self, time: Time, node: &Observation, _: Changes, _: &Processes) {
-        let shown = read(node);
-        if self.nodes.get(node.key) != shown.as_ref() {
-            (self.changed, self.is_judged) = (time.steady, false);
+        let latest = read(node);
+        if self.nodes.get(node.key) != latest.as_ref() {
+            (self.changed, self.is_checked) = (time.steady, false);
             self.nodes.remove(node.key);
-            self.nodes.extend(shown.map(|shown| (node.key.to_owned(), shown)));
+            self.nodes.extend(latest.map(|latest| (node.key.to_owned(), latest)));
         }
     }
 
     fn forget(&mut self, time: Time, key: &str) {
         self.nodes.remove(key);
-        (self.changed, self.is_judged) = (time.steady, false);
+        (self.changed, self.is_checked) = (time.steady, false);
     }
 
     fn tick(&mut self, time: Time, _: &Processes) {
-        // A node that is suspended or cut off may differ for as long as the fault lasts.
-        if self.is_judged || self.nodes.values().any(|node| node.is_faulty) {
+        // A node that is suspended or partitioned may differ for as long as the fault lasts.
+        if self.is_checked || self.nodes.values().any(|node| node.is_faulty) {
             return;
         }
         let pairs =
@@ -96,21 +96,21 @@ impl Checks for GossipChecks {
             evidence.collect::<Vec<_>>()
         };
         let members = differ(|one, two| one.alive == two.alive);
-        let rumours = differ(|one, two| one.hash == two.hash);
-        let agree = members.is_empty() && rumours.is_empty();
+        let rumors = differ(|one, two| one.checksum == two.checksum);
+        let agree = members.is_empty() && rumors.is_empty();
         if !pairs.is_empty() && (agree || time.steady - self.changed >= QUIET_MS) {
-            self.is_judged = true;
+            self.is_checked = true;
             self.same_members.judge(time.at, members);
-            self.same_rumours.judge(time.at, rumours);
+            self.same_rumors.judge(time.at, rumors);
         }
     }
 
     fn reset(&mut self) {
-        self.is_judged = false;
+        self.is_checked = false;
     }
 
     fn verdicts(&mut self) -> Vec<&mut Verdict> {
-        vec![&mut self.same_members, &mut self.same_rumours]
+        vec![&mut self.same_members, &mut self.same_rumors]
     }
 }
 
@@ -125,13 +125,13 @@ mod tests {
     fn members_that_still_differ_after_ten_seconds_are_named() {
         let mut stage = Stage::new(GossipChecks::default());
         let members = json!({ "1": { "state": "Alive" }, "2": { "state": "Suspect" } });
-        for (key, hash) in [("gossip/1", "a"), ("gossip/2", "b")] {
-            stage.see(&Actor::new(key, json!({ "members": members, "hash": hash })));
+        for (key, checksum) in [("gossip/1", "a"), ("gossip/2", "b")] {
+            stage.see(&Actor::new(key, json!({ "members": members, "checksum": checksum })));
         }
         stage.pass(9_000);
-        stage.assert_inconclusive("gossip/same-rumours");
+        stage.assert_inconclusive("gossip/same-rumors");
         stage.pass(2_000);
-        stage.assert_failed("gossip/same-rumours", &["1 and 2 differ"]);
+        stage.assert_failed("gossip/same-rumors", &["1 and 2 differ"]);
         stage.assert_passed("gossip/same-members");
     }
 }

@@ -1,5 +1,5 @@
-//! The typed client. It goes on to the next node when one fails. A text whose node fails before it
-//! answers is published again, so it may arrive twice.
+//! The typed client. It fails over to the next node when one fails. A text whose node fails before
+//! it responds is published again, so it may arrive twice.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use proto::ensemble::gossip::v1::gossip_service_client::GossipServiceClient;
 use tonic::{Code, Request, Status, Streaming};
 
 pub use proto::ensemble::gossip::v1::{
-    Member, MemberState, PublishResponse as Spread, Rumour, WatchResponse,
+    Member, MemberState, PublishResponse as Spread, Rumor, WatchResponse,
 };
 
-/// Limits one attempt to read. A write has no such limit, because a frozen node may still publish
-/// it when it wakes up, over newer values.
-const READ_LIMIT: Duration = Duration::from_secs(2);
+/// Limits one attempt to read. A write has no such limit, because a paused node may still publish
+/// it when it resumes, and overwrite newer values.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client of the group. Clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Client(pub AnyNode);
 
-/// What a node learns from now on.
+/// A stream of the rumors that a node receives.
 #[derive(Debug)]
 pub struct Watch(Streaming<WatchResponse>);
 
 impl Watch {
-    /// Waits for the next rumour.
+    /// Waits for the next rumor.
     ///
     /// # Errors
     ///
@@ -42,25 +42,25 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The key or the text is too long, the key is new and the map is full, or no node answers.
+    /// The key or the text is too long, the key is new and the map is full, or no node responds.
     pub async fn publish(&self, key: Option<&str>, text: &str) -> Result<Spread, CallError> {
-        let call = self.0.call(|channel, left| async move {
+        let call = self.0.call(|channel, timeout| async move {
             let message = pb::PublishRequest { key: key.map(str::to_owned), text: text.to_owned() };
-            GossipServiceClient::new(channel).publish(request(message, left)).await
+            GossipServiceClient::new(channel).publish(request(message, timeout)).await
         });
         call.await
     }
 
-    /// Deletes a key, and returns like [`Self::publish`]. Returns `None` if the node has never
-    /// heard of the key.
+    /// Deletes a key, and returns like [`Self::publish`]. Returns `None` if the key is unknown to
+    /// the node.
     ///
     /// # Errors
     ///
-    /// The key is empty or too long, or no node answers.
+    /// The key is empty or too long, or no node responds.
     pub async fn delete(&self, key: &str) -> Result<Option<Spread>, CallError> {
-        let call = self.0.call(|channel, left| async move {
+        let call = self.0.call(|channel, timeout| async move {
             let message = pb::DeleteRequest { key: key.to_owned() };
-            GossipServiceClient::new(channel).delete(request(message, left)).await
+            GossipServiceClient::new(channel).delete(request(message, timeout)).await
         });
         match call.await {
             Ok(response) => Ok(response.spread),
@@ -69,15 +69,16 @@ impl Client {
         }
     }
 
-    /// Returns the value of a key as the node knows it, and who set it.
+    /// Returns the value of a key as the node knows it, and its author.
     ///
     /// # Errors
     ///
-    /// No node answers.
-    pub async fn get(&self, key: &str) -> Result<Option<Rumour>, CallError> {
-        let call = self.0.call(|channel, left| async move {
+    /// No node responds.
+    pub async fn get(&self, key: &str) -> Result<Option<Rumor>, CallError> {
+        let call = self.0.call(|channel, timeout| async move {
             let message = pb::GetRequest { key: key.to_owned() };
-            within(READ_LIMIT, GossipServiceClient::new(channel).get(request(message, left))).await
+            within(READ_TIMEOUT, GossipServiceClient::new(channel).get(request(message, timeout)))
+                .await
         });
         match call.await {
             Ok(response) => Ok(response.entry),
@@ -90,24 +91,26 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// No node answers.
-    pub async fn list(&self, prefix: &str) -> Result<Vec<Rumour>, CallError> {
-        let call = self.0.call(|channel, left| async move {
+    /// No node responds.
+    pub async fn list(&self, prefix: &str) -> Result<Vec<Rumor>, CallError> {
+        let call = self.0.call(|channel, timeout| async move {
             let message = pb::ListRequest { prefix: prefix.to_owned() };
-            within(READ_LIMIT, GossipServiceClient::new(channel).list(request(message, left))).await
+            within(READ_TIMEOUT, GossipServiceClient::new(channel).list(request(message, timeout)))
+                .await
         });
         Ok(call.await?.entries)
     }
 
-    /// Watches what a node learns: only keys that begin with `prefix`, or everything.
+    /// Watches the rumors that a node receives: only keys that begin with `prefix`, or everything.
     ///
     /// # Errors
     ///
-    /// No node answers.
+    /// No node responds.
     pub async fn watch(&self, prefix: Option<&str>) -> Result<Watch, CallError> {
         let call = self.0.call(|channel, _| async move {
             let message = pb::WatchRequest { prefix: prefix.map(str::to_owned) };
-            within(READ_LIMIT, GossipServiceClient::new(channel).watch(Request::new(message))).await
+            within(READ_TIMEOUT, GossipServiceClient::new(channel).watch(Request::new(message)))
+                .await
         });
         call.await.map(Watch)
     }
@@ -116,11 +119,11 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// No node answers.
+    /// No node responds.
     pub async fn members(&self) -> Result<Vec<Member>, CallError> {
-        let call = self.0.call(|channel, left| async move {
-            let message = request(pb::ListMembersRequest {}, left);
-            within(READ_LIMIT, GossipServiceClient::new(channel).list_members(message)).await
+        let call = self.0.call(|channel, timeout| async move {
+            let message = request(pb::ListMembersRequest {}, timeout);
+            within(READ_TIMEOUT, GossipServiceClient::new(channel).list_members(message)).await
         });
         Ok(call.await?.members)
     }

@@ -8,7 +8,7 @@ use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage
 use serde_json::{Value, json};
 
 use crate::PANEL;
-use crate::client::{Client, MemberState, Rumour, Spread};
+use crate::client::{Client, MemberState, Rumor, Spread};
 
 /// The exit code if a key does not exist.
 const MISSING: u8 = 3;
@@ -16,7 +16,7 @@ const MISSING: u8 = 3;
 /// The commands of the group.
 pub static COMMANDS: Commands = Commands::of::<Gossip>();
 
-/// Spread rumours in a group, and use its replicated map
+/// Spread rumors in a group, and use its replicated map
 #[derive(Debug, Parser)]
 #[command(
     name = "gossip",
@@ -41,18 +41,18 @@ struct Gossip {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Tell everyone a text, and show how it spread
+    /// Broadcast a text, and show how it spread
     Send {
         /// The text; words are joined by a space
         #[arg(required = true)]
         text: Vec<String>,
     },
-    /// Show what a node learns from now on
+    /// Show the rumors that a node receives from now on
     Watch {
         /// Only keys that begin with this
         prefix: Option<String>,
     },
-    /// Show who is alive, as one node sees it
+    /// Show the members and their states, as one node sees them
     Members,
     /// Set a key of the replicated map
     Set {
@@ -106,7 +106,7 @@ impl Run for Gossip {
             None => session.client("gossip-node", new)?,
         };
         if matches!(self.action, Action::Send { .. } | Action::Set { .. } | Action::Delete { .. }) {
-            // A read skips frozen nodes, and the write then uses its connection.
+            // A read skips paused nodes, and the write then uses its connection.
             client.members().await?;
         }
         match self.action {
@@ -144,9 +144,7 @@ impl Run for Gossip {
                     session.data(Value::Null).await;
                     return Err(missing(&key));
                 };
-                session
-                    .value(&*entry.text, shown(entry.text.as_bytes()), rumour_json(&entry))
-                    .await;
+                session.value(&*entry.text, shown(entry.text.as_bytes()), rumor_json(&entry)).await;
             }
             Action::List { prefix } => {
                 let entries = client.list(&prefix).await?;
@@ -155,7 +153,7 @@ impl Run for Gossip {
                     let (key, text) = (shown(entry.key().as_bytes()), shown(entry.text.as_bytes()));
                     table.row([key.into(), text.into(), entry.author.into()]);
                 }
-                let all = entries.iter().map(rumour_json).collect::<Vec<_>>();
+                let all = entries.iter().map(rumor_json).collect::<Vec<_>>();
                 session.answer(table, all).await;
             }
             Action::Check(check) => check.run(session, &PANEL).await?,
@@ -168,7 +166,7 @@ fn missing(key: &str) -> Failure {
     Failure::new(format!("{key}: no such key")).code(MISSING)
 }
 
-/// Prints rumours until the node stops.
+/// Prints rumors until the node stops.
 async fn watch(client: &Client, prefix: Option<&str>, session: &Session) -> Result<(), Failure> {
     let mut watch = client.watch(prefix).await?;
     loop {
@@ -177,24 +175,25 @@ async fn watch(client: &Client, prefix: Option<&str>, session: &Session) -> Resu
                 .remedy("run it again to watch another node")
         })?;
         if response.missed > 0 {
-            let missed = format!("{} were left out: too slow", response.missed);
+            let missed =
+                format!("{} rumors were dropped because the output is too slow", response.missed);
             session.progress(missed).await;
         }
-        if let Some(rumour) = response.rumour {
-            let author = paint(Colour::BrightBlack, format!("{}:", rumour.author));
-            let text = match &rumour.key {
-                Some(key) if rumour.deleted => format!("{key} is deleted"),
-                Some(key) => format!("{key} = {}", rumour.text),
-                None => rumour.text.clone(),
+        if let Some(rumor) = response.rumor {
+            let author = paint(Colour::BrightBlack, format!("{}:", rumor.author));
+            let text = match &rumor.key {
+                Some(key) if rumor.deleted => format!("{key} is deleted"),
+                Some(key) => format!("{key} = {}", rumor.text),
+                None => rumor.text.clone(),
             };
             let text = shown(text.as_bytes());
-            session.answer(format!("{author} {text}"), rumour_json(&rumour)).await;
+            session.answer(format!("{author} {text}"), rumor_json(&rumor)).await;
         }
     }
 }
 
-fn rumour_json(rumour: &Rumour) -> Value {
-    let Rumour { version, author, key, text, deleted } = rumour;
+fn rumor_json(rumor: &Rumor) -> Value {
+    let Rumor { version, author, key, text, deleted } = rumor;
     json!({ "version": version, "author": author, "key": key, "text": text, "deleted": deleted })
 }
 

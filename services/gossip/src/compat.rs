@@ -1,5 +1,5 @@
-//! The course's way to start a node: `machines.txt` names all machines, and the node asks which of
-//! them it is and which it joins.
+//! Starts a node as in the course document (`docs/origin.md`): `machines.txt` lists all machines,
+//! and the node prompts for its own name and for the machines to join.
 
 use std::{fs, io};
 
@@ -27,15 +27,15 @@ pub(crate) fn select<'a>(all: &'a [Peer], names: Option<&str>) -> anyhow::Result
     names.split(',').map(|name| find_machine(all, name.trim())).collect()
 }
 
-/// Asks for the machines that the node `me` joins. Returns their names as a list, with `me`.
-pub(crate) async fn ask_peers(
+/// Prompts for the machines that the node `me` joins. Returns their names as a list, with `me`.
+pub(crate) async fn prompt_for_peers(
     prompt: &mut Prompt,
     all: &[Peer],
     me: &str,
 ) -> anyhow::Result<String> {
-    let answer = prompt.ask("how many machines to join").await?;
-    let count = answer.parse().ok().filter(|count| *count <= all.len());
-    let count = count.with_context(|| format!("{answer:?}: type 0 to {}", all.len()))?;
+    let input = prompt.ask("how many machines to join").await?;
+    let count = input.parse().ok().filter(|count| *count <= all.len());
+    let count = count.with_context(|| format!("{input:?}: type 0 to {}", all.len()))?;
     let mut names = vec![me.to_owned()];
     for _ in 0..count {
         names.push(prompt.ask_machine("machine to join", all).await?);

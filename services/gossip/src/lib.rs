@@ -1,11 +1,11 @@
-//! A group whose members tell each other everything: who is alive, rumours, and a replicated map.
+//! Gossip: a group without a leader, with failure detection, broadcast and a replicated map.
 //!
 //! The algorithm is in the crate `gossip-protocol`, which does no I/O. This crate runs it.
 
 mod checks;
 pub mod client;
 mod commands;
-mod machines;
+mod compat;
 mod role;
 mod service;
 mod workload;
@@ -21,7 +21,7 @@ pub use self::workload::WORKLOAD;
 pub static PANEL: Panel = Panel {
     system: "gossip",
     title: "Gossip",
-    about: "A group without a leader: what one member says reaches all in a few rounds.",
+    about: "A group without a leader: an update reaches all members in a few rounds.",
     scripts: &[("gossip.js", include_str!("../panel/gossip.js"))],
     checks: || Box::<GossipChecks>::default(),
 };

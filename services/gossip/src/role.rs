@@ -12,32 +12,33 @@ use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive}
 use gossip_protocol::{Config, Gossip, MemberId, State, View};
 use protocol::NodeId;
 
-use crate::machines;
+use crate::compat;
 use crate::service::{Service, peer};
 
 /// Nodes with another version of the messages are rejected.
 const VERSION: u32 = 2;
 const DEFAULT_ADDRESS: &str = "127.0.0.1:50101";
-/// The mean time between two words in the course's program.
-const COURSE_WORD_MS: u64 = 30_000;
+/// The mean time between two words in the course document (`docs/origin.md`).
+const COMPAT_WORD_MS: u64 = 30_000;
 
 chassis::settings! {
     /// The settings of a node.
     struct Settings from "GOSSIP_" {
         /// Which node this is: a number, or a name that ends with one, such as `gossip-3`; 1 if
-        /// unset. With machines.txt it is a name in that file, and the node asks if it is unset.
+        /// unset. With machines.txt it is a name in that file, and the node prompts for it if it is
+        /// unset.
         id: Option<String> = "",
         /// Where the others find this node, as `host:port`. If unset, it is in the file
         /// machines.txt, `{"l1": "host:port", …}`; without that file it is 127.0.0.1:50101.
         address: Option<String> = "",
-        /// Some other members, `2=host:port,3=host:port,…`. This node learns the rest from them.
+        /// Seed nodes, `2=host:port,3=host:port,…`. This node learns the rest from them.
         /// With machines.txt these are names, `l2,l3`, and all machines if unset.
         peers: Option<String> = "",
         /// The name of the group. Nodes of another one are rejected.
         cluster: String = "ensemble",
-        /// A node that hears a rumour again stops spreading it with the probability 1/k.
+        /// A node that receives a duplicate stops spreading the rumor with probability 1/k.
         k: u32 = "5",
-        /// Time between two forwards of a rumour by the same node, in milliseconds.
+        /// Time between two forwards of a rumor by the same node, in milliseconds.
         round_ms: u64 = "2",
         /// Mean time between two random words that this node sends, in milliseconds; 0 for none.
         /// If unset, 30000 with machines.txt and 0 without. The words come from words.txt, if any.
@@ -48,7 +49,7 @@ chassis::settings! {
 /// A member of the group.
 pub static NODE: Role = Role {
     name: "gossip-node",
-    about: "A member of a group that spreads rumours and keeps a replicated map.",
+    about: "A member of a group that spreads rumors and keeps a replicated map.",
     variables: (Settings::PREFIX, Settings::VARIABLES),
     arguments: &["GOSSIP_ID", "GOSSIP_ADDRESS", "GOSSIP_PEERS"],
     address: |environment| {
@@ -65,7 +66,7 @@ pub static ROLES: &[&Role] = &[&NODE];
 /// The addresses of nodes.
 type Addresses = BTreeMap<NodeId, Arc<str>>;
 
-/// What the settings and the file of machines say.
+/// The configuration from the settings and machines.txt.
 struct Setup {
     settings: Settings,
     me: Peer,
@@ -78,18 +79,18 @@ struct Setup {
 impl Setup {
     fn read(environment: &Environment) -> anyhow::Result<Self> {
         let settings: Settings = environment.read()?;
-        let machines = if settings.address.is_none() { machines::read()? } else { None };
+        let machines = if settings.address.is_none() { compat::read()? } else { None };
         let (me, seeds) = if let (Some(all), Some(name)) = (&machines, &settings.id) {
-            let in_file = |variable| format!("{variable} in {}", machines::FILE);
+            let in_file = |variable| format!("{variable} in {}", compat::FILE);
             let me = find_machine(all, name).with_context(|| in_file("GOSSIP_ID"))?;
-            let seeds = machines::select(all, settings.peers.as_deref());
+            let seeds = compat::select(all, settings.peers.as_deref());
             let seeds = seeds.with_context(|| in_file("GOSSIP_PEERS"))?.into_iter();
             (
                 peer(me.id, &me.address),
                 seeds.map(|it| (it.id, it.address.as_str().into())).collect(),
             )
         } else if machines.is_some() {
-            // A placeholder until the node has asked for its name.
+            // A placeholder until the node has prompted for its name.
             (peer(NodeId(1), DEFAULT_ADDRESS), Addresses::new())
         } else {
             let id = parse_id(settings.id.as_deref().unwrap_or("1")).context("GOSSIP_ID")?;
@@ -104,15 +105,15 @@ impl Setup {
         Ok(Self { settings, me, seeds, machines, config })
     }
 
-    /// Like [`Self::read`], but asks what the course's program asks if the name is missing.
-    async fn ask(chassis: &mut Chassis) -> anyhow::Result<Self> {
+    /// Like [`Self::read`], but prompts for the name and the peers if the name is missing.
+    async fn read_or_prompt(chassis: &mut Chassis) -> anyhow::Result<Self> {
         let setup = Self::read(&chassis.environment)?;
         let (Some(all), None) = (&setup.machines, &setup.settings.id) else { return Ok(setup) };
         let prompt = Prompt::open(chassis);
         let mut prompt = prompt.context("GOSSIP_ID: set it to a name in machines.txt")?;
         let name = prompt.ask_machine("this machine", all).await?;
         if setup.settings.peers.is_none() {
-            let peers = machines::ask_peers(&mut prompt, all, &name).await?;
+            let peers = compat::prompt_for_peers(&mut prompt, all, &name).await?;
             chassis.environment.set("GOSSIP_PEERS", peers);
         }
         chassis.environment.set("GOSSIP_ID", name);
@@ -143,7 +144,8 @@ fn parse_peers<'a>(peers: impl Iterator<Item = &'a str>) -> anyhow::Result<Addre
 }
 
 async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
-    let Setup { settings, me, seeds, machines, config } = Setup::ask(&mut chassis).await?;
+    let Setup { settings, me, seeds, machines, config } =
+        Setup::read_or_prompt(&mut chassis).await?;
     let start = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let (node, address) = (me.id, me.address.as_str().into());
     // All machines of a file are one installation, whichever of them this node joins.
@@ -157,11 +159,11 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
         me,
         seeds: Some(named_nodes),
     };
-    let me = MemberId { node, address, start: start.as_millis() as u64, renewal: 0 };
+    let me = MemberId { node, address, started_ms: start.as_millis() as u64, rejoins: 0 };
     let (inbox, receiver) = Inbox::new();
     let peers = Peers::new(&chassis, identity, inbox.clone());
     let service = Service::new(&chassis, inbox.clone(), peers.clone());
-    let word_ms = settings.word_ms.unwrap_or(if machines.is_some() { COURSE_WORD_MS } else { 0 });
+    let word_ms = settings.word_ms.unwrap_or(if machines.is_some() { COMPAT_WORD_MS } else { 0 });
     if word_ms > 0 {
         tokio::spawn(service.clone().send_words(Words::new(Duration::from_millis(word_ms))?));
     }
@@ -179,19 +181,21 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
         }
     };
     let gauges = [
-        ("ensemble.gossip.members", "Members that are not known to be down, with this node."),
-        ("ensemble.gossip.rumours", "Rumours without a key that the node keeps."),
+        ("ensemble.gossip.members", "Members that are not known to be down, including this node."),
+        ("ensemble.gossip.rumors", "Rumors without a key that the node keeps."),
         ("ensemble.gossip.keys", "Keys of the map."),
     ];
     let meter = chassis.telemetry.meter();
     let gauges = gauges.map(|(name, about)| meter.u64_gauge(name).with_description(about).build());
-    let seen = move |view: View| {
+    let on_view = move |view: View| {
         let members = view.members.values().filter(|member| member.state != State::Down);
-        let values = [members.count(), view.rumours, view.keys];
+        let values = [members.count(), view.rumors, view.keys];
         for (gauge, value) in gauges.iter().zip(values) {
             gauge.record(value as u64, &[]);
         }
     };
-    let named = |name: &str| parse_id(name).ok();
-    chassis.serve_protocol(&node.0.to_string(), services, inbox, named, seen, driver).await
+    let node_by_name = |name: &str| parse_id(name).ok();
+    chassis
+        .serve_protocol(&node.0.to_string(), services, inbox, node_by_name, on_view, driver)
+        .await
 }

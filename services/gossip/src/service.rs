@@ -8,7 +8,7 @@ use chassis::process::compat::{Words, print};
 use chassis::server::status::invalid;
 use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Shutdown};
 use gossip_protocol::{
-    Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumour, Spread, State,
+    Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumor, Spread, State,
     TEXT_LIMIT,
 };
 use proto::ensemble::gossip::v1 as pb;
@@ -18,7 +18,7 @@ use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
-/// Rumours that wait for a slow watcher before it misses some.
+/// The number of rumors that are buffered for a slow watcher. Older ones are dropped.
 const WATCH_LIMIT: usize = 1_024;
 
 /// The service of a node. Clones share the state.
@@ -28,8 +28,8 @@ pub(crate) struct Service(Arc<Shared>);
 struct Shared {
     inbox: Inbox<Gossip>,
     peers: Peers<Gossip>,
-    callers: PendingRequests<Gossip, Outcome>,
-    learned: broadcast::Sender<Rumour>,
+    pending: PendingRequests<Gossip, Outcome>,
+    learned: broadcast::Sender<Rumor>,
     events: Events,
     shutdown: Shutdown,
 }
@@ -38,7 +38,7 @@ struct Shared {
 enum Outcome {
     Published(Spread),
     Rejected(Rejection),
-    Read(Vec<Rumour>),
+    Read(Vec<Rumor>),
 }
 
 /// A node as the transport knows it.
@@ -74,20 +74,20 @@ fn rejected(key: &str, rejection: Rejection) -> Status {
     }
 }
 
-fn to_message(rumour: Rumour) -> pb::Rumour {
-    pb::Rumour {
-        version: format!("{:?}", rumour.version),
-        author: rumour.version.1.0,
-        key: rumour.key.map(|key| key.to_string()),
-        text: rumour.text.to_string(),
-        deleted: rumour.deleted,
+fn to_message(rumor: Rumor) -> pb::Rumor {
+    pb::Rumor {
+        version: format!("{:?}", rumor.version),
+        author: rumor.version.author.0,
+        key: rumor.key.map(|key| key.to_string()),
+        text: rumor.text.to_string(),
+        deleted: rumor.deleted,
     }
 }
 
 impl Service {
     pub(crate) fn new(chassis: &Chassis, inbox: Inbox<Gossip>, peers: Peers<Gossip>) -> Self {
         Self(Arc::new(Shared {
-            callers: PendingRequests::new(inbox.clone(), Request::Forget),
+            pending: PendingRequests::new(inbox.clone(), Request::Cancel),
             learned: broadcast::Sender::new(WATCH_LIMIT),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
@@ -100,12 +100,12 @@ impl Service {
         GossipServiceServer::new(self.clone())
     }
 
-    /// Sends random words, like the course's program.
+    /// Sends random words, as in the course document (`docs/origin.md`).
     pub(crate) async fn send_words(self, mut words: Words) {
         let mut text = words.next().await;
         loop {
             let request = tonic::Request::new(pb::PublishRequest { key: None, text });
-            // The next pause begins at once, or the words would not be a Poisson process.
+            // The next interval begins at once, or the words would not be a Poisson process.
             let (sent, next) = tokio::join!(self.publish(request), words.next());
             if let Err(status) = sent {
                 print(format_args!("a word was not sent: {}", status.message()));
@@ -114,20 +114,23 @@ impl Service {
         }
     }
 
-    /// Prints the texts that this node learns from now on, with the names of their authors.
+    /// Prints the texts that this node receives from now on, with the names of their authors.
     pub(crate) fn print_texts(&self, machines: Vec<Peer>) -> impl Future<Output = ()> + use<> {
         let mut learned = self.0.learned.subscribe();
         async move {
             loop {
                 match learned.recv().await {
-                    Ok(Rumour { version, key: None, text, .. }) => {
-                        let author = machines.iter().find(|machine| machine.id == version.1);
-                        let name = author.map_or(version.1.0.to_string(), |it| it.name.clone());
+                    Ok(Rumor { version, key: None, text, .. }) => {
+                        let author = machines.iter().find(|machine| machine.id == version.author);
+                        let name =
+                            author.map_or(version.author.0.to_string(), |it| it.name.clone());
                         print(format_args!("{text} <- {name}"));
                     }
                     Ok(_) => (),
                     Err(broadcast::error::RecvError::Lagged(count)) => {
-                        print(format_args!("{count} were left out: too slow"));
+                        print(format_args!(
+                            "{count} rumors were dropped because the output is too slow"
+                        ));
                     }
                     Err(broadcast::error::RecvError::Closed) => return,
                 }
@@ -140,7 +143,7 @@ impl Service {
         key: &str,
         request: impl FnOnce(RequestId) -> Request,
     ) -> Result<pb::PublishResponse, Status> {
-        match self.0.callers.ask(request).await {
+        match self.0.pending.ask(request).await {
             Some(Outcome::Published(spread)) => Ok(pb::PublishResponse {
                 version: format!("{:?}", spread.version),
                 members: spread.members as u32,
@@ -155,8 +158,8 @@ impl Service {
         }
     }
 
-    async fn read(&self, prefix: &str) -> Result<Vec<Rumour>, Status> {
-        match self.0.callers.ask(|request_id| Request::Read(request_id, prefix.into())).await {
+    async fn read(&self, prefix: &str) -> Result<Vec<Rumor>, Status> {
+        match self.0.pending.ask(|request_id| Request::Read(request_id, prefix.into())).await {
             Some(Outcome::Read(found)) => Ok(found),
             Some(Outcome::Published(_) | Outcome::Rejected(_)) | None => Err(stopping()),
         }
@@ -171,16 +174,16 @@ impl EffectHandler<Gossip> for Service {
             }
             Notification::Up(node) => self.0.events.tell(&format!("node {} is up", node.0)),
             Notification::Down(node) => self.0.events.tell(&format!("node {} is down", node.0)),
-            // This fails if nobody watches.
-            Notification::Learned(rumour) => drop(self.0.learned.send(rumour)),
+            // This fails if there are no watchers.
+            Notification::Learned(rumor) => drop(self.0.learned.send(rumor)),
             Notification::Published(request_id, spread) => {
-                self.0.callers.settle(request_id, Outcome::Published(spread));
+                self.0.pending.settle(request_id, Outcome::Published(spread));
             }
-            Notification::Rejected(request_id, why) => {
-                self.0.callers.settle(request_id, Outcome::Rejected(why))
+            Notification::Rejected(request_id, rejection) => {
+                self.0.pending.settle(request_id, Outcome::Rejected(rejection))
             }
             Notification::Read(request_id, found) => {
-                self.0.callers.settle(request_id, Outcome::Read(found))
+                self.0.pending.settle(request_id, Outcome::Read(found))
             }
         }
     }
@@ -190,7 +193,7 @@ impl EffectHandler<Gossip> for Service {
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
-        // A lost message is repaired like any other.
+        // If the link drops the message, anti-entropy delivers its updates later.
         self.0.peers.send(to, &message);
     }
 }
@@ -230,7 +233,7 @@ impl GossipService for Service {
     ) -> Result<Response<pb::GetResponse>, Status> {
         let key = request.into_inner().key;
         let mut found = self.read(&key).await?.into_iter();
-        let entry = found.find(|rumour| rumour.key.as_deref() == Some(&*key)).map(to_message);
+        let entry = found.find(|rumor| rumor.key.as_deref() == Some(&*key)).map(to_message);
         Ok(Response::new(pb::GetResponse { entry: Some(entry.ok_or_else(|| missing(&key))?) }))
     }
 
@@ -248,24 +251,24 @@ impl GossipService for Service {
         request: tonic::Request<pb::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let prefix = request.into_inner().prefix;
-        let is_wanted = move |rumour: &Rumour| {
+        let is_wanted = move |rumor: &Rumor| {
             let Some(prefix) = &prefix else { return true };
-            rumour.key.as_ref().is_some_and(|key| key.starts_with(prefix))
+            rumor.key.as_ref().is_some_and(|key| key.starts_with(prefix))
         };
         let (mut learned, mut shutdown) = (self.0.learned.subscribe(), self.0.shutdown.clone());
         let (responses, stream) = mpsc::channel(1);
         tokio::spawn(async move {
             let mut missed = 0;
             loop {
-                let rumour = tokio::select! {
-                    rumour = learned.recv() => rumour,
+                let rumor = tokio::select! {
+                    rumor = learned.recv() => rumor,
                     () = responses.closed() => return,
                     () = shutdown.requested() => return,
                 };
-                match rumour {
-                    Ok(rumour) if is_wanted(&rumour) => {
-                        let rumour = Some(to_message(rumour));
-                        let response = pb::WatchResponse { rumour, missed };
+                match rumor {
+                    Ok(rumor) if is_wanted(&rumor) => {
+                        let rumor = Some(to_message(rumor));
+                        let response = pb::WatchResponse { rumor, missed };
                         missed = 0;
                         // If this fails, the watcher has left.
                         let _ = responses.send(Ok(response)).await;

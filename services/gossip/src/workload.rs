@@ -1,5 +1,5 @@
-//! What `ensemble test gossip` does: clients set keys at all members. In the end every member is
-//! asked for all keys, and has to know the latest values.
+//! The workload of `ensemble test gossip`: clients set keys at all members. The final reads fetch
+//! all keys from every member, and must return the latest values.
 
 mod bugs;
 
@@ -17,18 +17,24 @@ use tokio::time::{Instant, sleep};
 use crate::client;
 
 const KEYS: u32 = 50;
-/// The time for all members to agree after the faults.
-const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for all members to converge after the faults.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The proof of the replicated map.
+/// The fault test of the replicated map.
 pub static WORKLOAD: Workload = Workload {
     system: "gossip",
-    about: "Clients set fifty shared keys at different members. In the end, all members are asked \
-            for all keys.",
+    about: "Clients set fifty shared keys at different members. In the end, all keys are read \
+            from all members.",
     client: |client| Box::pin(set(client)),
     finish: Some(|client| Box::pin(get_all(client))),
-    judge: |history| vec![loses_nothing(history), agrees(history), prefers_later(history)],
+    judge: |history| {
+        vec![
+            check_no_lost_writes(history),
+            check_convergence(history),
+            check_last_writer_wins(history),
+        ]
+    },
     faults: NemesisConfig {
         role: "gossip-node",
         kinds: FaultKind::ALL,
@@ -42,7 +48,7 @@ pub static WORKLOAD: Workload = Workload {
 
 async fn set(mut client: Client) -> Result<(), Failure> {
     let addresses = client.addresses("gossip-node");
-    // A member waits for a second for the others before it answers.
+    // A member waits for a second for the others before it responds.
     let deadline = 2 * client.deadline();
     let member = AnyNode::new(client.connector(), &addresses, deadline).map(client::Client)?;
     let mut serial = 0;
@@ -64,14 +70,14 @@ async fn set(mut client: Client) -> Result<(), Failure> {
 /// Reads everything from each member, as soon as they agree.
 async fn get_all(client: Client) -> Result<(), Failure> {
     let (nodes, prefix) = (client.nodes("gossip-node"), format!("{}/", client.run()));
-    let until = Instant::now() + AGREEMENT_TIMEOUT;
+    let until = Instant::now() + CONVERGENCE_TIMEOUT;
     let all = loop {
         let mut all = Vec::new();
         for node in &nodes {
             let address = std::slice::from_ref(&node.address);
             let member =
                 AnyNode::new(client.connector(), address, client.deadline()).map(client::Client)?;
-            // A member that does not answer has nothing.
+            // A member that does not respond counts as empty.
             all.push(member.list(&prefix).await.unwrap_or_default());
         }
         if until <= Instant::now() || all.windows(2).all(|pair| pair[0] == pair[1]) {
@@ -93,8 +99,8 @@ async fn get_all(client: Client) -> Result<(), Failure> {
 /// The time and the node of a version, such as `17.2`. Versions are compared by both.
 type Version = Option<(u64, u64)>;
 
-fn version(answer: &Value) -> Version {
-    let (time, node) = answer["version"].as_str()?.split_once('.')?;
+fn version(response: &Value) -> Version {
+    let (time, node) = response["version"].as_str()?.split_once('.')?;
     Some((time.parse().ok()?, node.parse().ok()?))
 }
 
@@ -102,77 +108,80 @@ fn text<'a>(call: &'a Call, name: &str) -> &'a str {
     call.input[name].as_str().unwrap_or_default()
 }
 
-/// The number of members that were asked in the end.
+/// The number of members in the final reads.
 fn count_members(history: &History) -> u64 {
     history.answered("get").map(|(_, call, _)| text(call, "node")).collect::<BTreeSet<_>>().len()
         as u64
 }
 
-/// At most a third of the members fail at once, so what more than two thirds have is not lost.
-fn loses_nothing(history: &History) -> CheckResult {
+/// At most a third of the members fail at once, so a write that reached more than two thirds must
+/// survive.
+fn check_no_lost_writes(history: &History) -> CheckResult {
     let members = count_members(history);
     let mut confirmed = BTreeMap::<_, (Version, usize)>::new();
-    for (place, call, answer) in history.answered("set") {
-        if answer["members"].as_u64() > Some(2 * members / 3) {
+    for (index, call, response) in history.answered("set") {
+        if response["members"].as_u64() > Some(2 * members / 3) {
             let latest = confirmed.entry(text(call, "key")).or_default();
-            *latest = (version(answer), place).max(*latest);
+            *latest = (version(response), index).max(*latest);
         }
     }
     let (mut checked, mut violation) = (0, None);
-    for (place, call, answer) in history.answered("get") {
+    for (index, call, response) in history.answered("get") {
         let Some((latest, set)) = confirmed.get(text(call, "key")) else { continue };
         checked += 1;
-        if version(answer) < *latest && violation.is_none() {
+        if version(response) < *latest && violation.is_none() {
             let (node, key) = (text(call, "node"), text(call, "key"));
             let value = text(&history.calls[*set], "value");
-            let reason = format!("{node} does not know that {key} was set to {value}");
-            violation = Some(Violation { reason, calls: vec![*set, place] });
+            let reason = format!("{node} has lost the write {key}={value}");
+            violation = Some(Violation { reason, calls: vec![*set, index] });
         }
     }
-    let title = "In the end, every member has what most members had, or something newer";
-    CheckResult::new("gossip/loses-nothing", title, checked, violation)
+    let title = "A write that reached most members is never lost";
+    CheckResult::new("gossip/no-lost-writes", title, checked, violation)
 }
 
-fn agrees(history: &History) -> CheckResult {
+fn check_convergence(history: &History) -> CheckResult {
     let (mut first, mut checked, mut violation) = (BTreeMap::new(), 0, None);
-    for (place, call, answer) in history.answered("get") {
+    for (index, call, response) in history.answered("get") {
         checked += 1;
         let key = text(call, "key");
-        let (other, known) = *first.entry(key).or_insert((place, answer));
-        if known != answer && violation.is_none() {
+        let (other, known) = *first.entry(key).or_insert((index, response));
+        if known != response && violation.is_none() {
             let nodes = [text(&history.calls[other], "node"), text(call, "node")];
             let reason = format!("{} and {} have different values of {key}", nodes[0], nodes[1]);
-            violation = Some(Violation { reason, calls: vec![other, place] });
+            violation = Some(Violation { reason, calls: vec![other, index] });
         }
     }
-    let title = "In the end, all members have the same";
-    CheckResult::new("gossip/agrees", title, checked, violation)
+    let title = "All members converge to the same values";
+    CheckResult::new("gossip/convergence", title, checked, violation)
 }
 
 /// A write replaces all values that every member had before it began.
-fn prefers_later(history: &History) -> CheckResult {
+fn check_last_writer_wins(history: &History) -> CheckResult {
     let members = count_members(history);
     // For each key the writes that every member has, and the latest of those that ended before the
     // current call.
     let mut writes = BTreeMap::<_, (Vec<(usize, &Call, Version)>, (Version, usize))>::new();
     let (mut checked, mut violation) = (0, None);
-    for (place, call, answer) in history.answered("set") {
+    for (index, call, response) in history.answered("set") {
         let (recent, latest) = writes.entry(text(call, "key")).or_default();
-        for (place, _, version) in recent.extract_if(.., |it| it.1.ended_us < call.began_us) {
-            *latest = (version, place).max(*latest);
+        for (index, _, version) in
+            recent.extract_if(.., |(_, earlier, _)| earlier.ended_us < call.began_us)
+        {
+            *latest = (version, index).max(*latest);
         }
         checked += 1;
-        let version = version(answer);
+        let version = version(response);
         if version < latest.0 && violation.is_none() {
-            let [old, new] = [latest.1, place].map(|it| text(&history.calls[it], "value"));
+            let [old, new] = [latest.1, index].map(|it| text(&history.calls[it], "value"));
             let key = text(call, "key");
             let reason = format!("{key}={old} replaces {key}={new}, which was set later");
-            violation = Some(Violation { reason, calls: vec![latest.1, place] });
+            violation = Some(Violation { reason, calls: vec![latest.1, index] });
         }
-        if 0 < members && answer["members"].as_u64() >= Some(members) {
-            recent.push((place, call, version));
+        if 0 < members && response["members"].as_u64() >= Some(members) {
+            recent.push((index, call, version));
         }
     }
     let title = "The last writer wins, if all members knew the earlier value";
-    CheckResult::new("gossip/last-writer", title, checked, violation)
+    CheckResult::new("gossip/last-writer-wins", title, checked, violation)
 }

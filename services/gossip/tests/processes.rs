@@ -1,4 +1,4 @@
-//! Real nodes on loopback. `ensemble test gossip` kills, freezes and cuts them off.
+//! Real nodes on loopback. `ensemble test gossip` kills, pauses and partitions them.
 
 use std::fs;
 use std::path::Path;
@@ -31,7 +31,7 @@ fn start(id: usize, address: &str, first: &str) -> Process {
 async fn start_all(addresses: &[String]) -> Vec<Process> {
     let nodes = (1..).zip(addresses).map(|(id, address)| start(id, address, &addresses[0]));
     let nodes = nodes.collect();
-    see(addresses, MemberState::Alive, addresses.len()).await;
+    wait_for_members(addresses, MemberState::Alive, addresses.len()).await;
     nodes
 }
 
@@ -41,12 +41,12 @@ fn client(address: &str) -> Client {
         .expect("an address")
 }
 
-/// Waits until all these nodes see so many members in this state.
-async fn see(addresses: &[String], state: MemberState, count: usize) {
+/// Waits until all these nodes see `count` members in this state.
+async fn wait_for_members(addresses: &[String], state: MemberState, count: usize) {
     let started = Instant::now();
     for client in addresses.iter().map(|address| client(address)) {
         loop {
-            let members = client.members().await.expect("it answers");
+            let members = client.members().await.expect("it responds");
             if members.iter().filter(|member| member.state() == state).count() == count {
                 break;
             }
@@ -57,35 +57,35 @@ async fn see(addresses: &[String], state: MemberState, count: usize) {
 }
 
 #[tokio::test]
-async fn second_node_with_an_id_ends_and_names_the_first() {
+async fn node_with_a_duplicate_id_exits_and_names_the_first() {
     let addresses = [(); 3].map(|()| free_address());
     let _nodes = start_all(&addresses[..2]).await;
     let log = start(2, &addresses[2], &addresses[0]).refused(DEADLINE).await;
     assert!(log.contains(&addresses[1]), "{log}");
-    see(&addresses[..2], MemberState::Alive, 2).await;
+    wait_for_members(&addresses[..2], MemberState::Alive, 2).await;
 }
 
 #[tokio::test]
-async fn nodes_of_machines_txt_ask_for_their_names_and_spread_words() {
+async fn nodes_of_machines_txt_prompt_for_their_names_and_spread_words() {
     let [one, two, three] = [(); 3].map(|()| free_address());
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(one.replace(':', "-"));
     fs::create_dir_all(&directory).unwrap();
     let machines = format!(r#"{{"l1": "{one}", "l2": "{two}", "l3": "{three}"}}"#);
     fs::write(directory.join("machines.txt"), machines).unwrap();
     fs::write(directory.join("words.txt"), "1\nquince\n").unwrap();
-    let start = async |arguments: &[&str], answers: &str, word_ms: &str| {
+    let start = async |arguments: &[&str], input: &str, word_ms: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_gossip-node"));
         command.args(arguments).current_dir(&directory).env("GOSSIP_WORD_MS", word_ms);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut node = command.kill_on_drop(true).spawn().unwrap();
-        node.stdin.take().unwrap().write_all(answers.as_bytes()).await.unwrap();
+        node.stdin.take().unwrap().write_all(input.as_bytes()).await.unwrap();
         node
     };
     let mut first = start(&[], "l1\n0\n", "0").await;
     let second = start(&[], "l2\n1\nl1\n", "100").await;
-    see(&[one.clone(), two.clone()], MemberState::Alive, 2).await;
+    wait_for_members(&[one.clone(), two.clone()], MemberState::Alive, 2).await;
     let third = start(&["l3"], "", "0").await;
-    see(&[one, two, three], MemberState::Alive, 3).await;
+    wait_for_members(&[one, two, three], MemberState::Alive, 3).await;
     let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
     let word = async { while lines.next_line().await.unwrap().unwrap() != "quince <- l2" {} };
     tokio::time::timeout(DEADLINE, word).await.expect("the word is printed");
@@ -96,7 +96,7 @@ async fn nodes_of_machines_txt_ask_for_their_names_and_spread_words() {
 }
 
 #[tokio::test]
-async fn wrong_input_is_named() {
+async fn invalid_input_is_rejected_with_a_reason() {
     for (name, value, reason) in [
         ("GOSSIP_PEERS", "2=127.0.0.1", "127.0.0.1 is not HOST:PORT"),
         ("GOSSIP_PEERS", "2=a:1,2=b:1", "2=b:1: the id 2 appears twice"),
@@ -147,7 +147,7 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
     assert_eq!(shell.fail("get none", 3).await, "none: no such key");
     let watched = tokio::select! {
         watched = shell.run_until("watch mo", 1) => watched.text,
-        // The command does not tell when it begins to watch.
+        // The command prints nothing when its watch starts, so the write is repeated.
         () = async { loop { shell.succeed("set mood good\x07").await; } } => unreachable!(),
     };
     assert!(watched.ends_with(": mood = good\\x07\n"), "{watched}");
@@ -161,20 +161,20 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
     assert_eq!(shell.fail("delete none", 3).await, "none: no such key");
     assert!(shell.fail("check --node 1", 2).await.starts_with("--node: "));
     prints("members", &format!("2     {}  alive", addresses[1])).await;
-    let holds = async || shell.succeed("check --during 0.3").await.json[0][0]["holds"].as_bool();
-    assert!(until(&nodes[0], holds).await);
+    let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["holds"].as_bool();
+    assert!(until(&nodes[0], passed).await);
 }
 
 #[tokio::test]
-async fn watch_skips_a_frozen_node_and_shows_random_words() {
-    // It accepts connections and never answers, like a frozen process.
-    let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let addresses = [frozen.local_addr().expect("an address").to_string(), free_address()];
+async fn watch_skips_a_paused_node_and_shows_random_words() {
+    // It accepts connections and never responds, like a paused process.
+    let paused = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let addresses = [paused.local_addr().expect("an address").to_string(), free_address()];
     let variables = [("GOSSIP_ADDRESS", &*addresses[1]), ("GOSSIP_WORD_MS", "10")];
     let _node = Process::start(env!("CARGO_BIN_EXE_gossip-node"), variables);
-    see(&addresses[1..], MemberState::Alive, 1).await;
-    // Shorter than the 15 s after which a silent connection closes by itself.
+    wait_for_members(&addresses[1..], MemberState::Alive, 1).await;
+    // Shorter than the 15 s after which an unresponsive connection times out.
     let nodes = AnyNode::new(Connector::new(None), &addresses, Duration::from_secs(14));
-    let mut watch = Client(nodes.expect("addresses")).watch(None).await.expect("one answers");
+    let mut watch = Client(nodes.expect("addresses")).watch(None).await.expect("one responds");
     tokio::time::timeout(DEADLINE, watch.next()).await.expect("in time").expect("a word");
 }

@@ -9,24 +9,24 @@ import { byName, clamp, list, record, text } from "/page/values.js";
  */
 export function graph(nodes, width, unit) {
   const layers = [0, 1, 2].map((each) => nodes.filter((node) => layerOf(node) === each));
-  const most = Math.max(1, Math.floor(width / (unit * 7.6)));
-  const widest = Math.max(1, ...layers.map((layer) => Math.min(layer.length, most)));
+  const maxPerRow = Math.max(1, Math.floor(width / (unit * 7.6)));
+  const widest = Math.max(1, ...layers.map((layer) => Math.min(layer.length, maxPerRow)));
   const step = clamp(width / widest, unit * 7.2, unit * 15);
   const card = { width: Math.min(unit * 11, step - unit * 0.8), height: unit * 7.2 };
-  const places = new Map();
+  const positions = new Map();
   let y = card.height / 2 + unit * 1.6;
   for (const layer of layers.filter((each) => each.length > 0)) {
-    const wide = layer.length <= most ? clamp(width / layer.length, step, step * 1.6) : step;
-    const spots = rows(
+    const wide = layer.length <= maxPerRow ? clamp(width / layer.length, step, step * 1.6) : step;
+    const rowPositions = rows(
       layer.length,
-      most,
+      maxPerRow,
       width,
       layer.length === 1 ? step : wide,
       card.height + unit * 1.6,
       y,
     );
-    byParent(layer, nodes).forEach((node, index) => places.set(node.key, spots[index]));
-    y = spots.at(-1).y + card.height + unit * 4.2;
+    byParent(layer, nodes).forEach((node, index) => positions.set(node.key, rowPositions[index]));
+    y = rowPositions.at(-1).y + card.height + unit * 4.2;
   }
   const byNames = new Map(nodes.map((node) => [node.name, node]));
   const edges = new Map();
@@ -39,7 +39,7 @@ export function graph(nodes, width, unit) {
       edges.set(id, [node.name < other.name ? node : other, node.name < other.name ? other : node]);
     }
   }
-  return { width, height: y - unit * 4.2 + unit * 0.8 - card.height / 2, card, places, edges };
+  return { width, height: y - unit * 4.2 + unit * 0.8 - card.height / 2, card, positions, edges };
 }
 
 /** Orders the nodes of a layer like their parents, so that fewer edges cross. */

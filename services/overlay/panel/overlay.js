@@ -29,18 +29,18 @@ export class Drawing {
     this.frame = element("div.frame", this.picture);
     this.keyedEdges = new Keyed(
       this.edges,
-      (id) => edgeMade(id),
-      (made, pair) => this.drawEdge(made, pair),
+      (id) => createEdge(id),
+      (shapes, pair) => this.drawEdge(shapes, pair),
     );
     this.keyed = new Keyed(
       this.cards,
       (_key, node) => this.card(node),
-      (made, node) => this.draw(made, node),
+      (shapes, node) => this.draw(shapes, node),
       leave,
     );
     walk(this.picture, () => [...this.keyed.elements.values()]);
     this.element = element("div.stack", this.frame, legend());
-    this.acted = null;
+    this.knownActions = null;
     this.seen = new Set();
   }
 
@@ -68,76 +68,76 @@ export class Drawing {
       parts.fault,
       parts.mark,
     );
-    const made = svg(
+    const shape = svg(
       "g.card.token",
       { role: "button", tabindex: -1, "data-node": node.key },
       parts.title,
       group,
     );
-    made.addEventListener("click", () => this.app.choose(node.key));
-    made.addEventListener("keydown", (event) => {
+    shape.addEventListener("click", () => this.app.choose(node.key));
+    shape.addEventListener("keydown", (event) => {
       if (event.key !== "Enter" && event.key !== " ") return;
       event.preventDefault();
       this.app.choose(node.key, true);
     });
-    return { node: made, size, ...parts };
+    return { node: shape, size, ...parts };
   }
 
-  draw(made, node) {
-    const spot = this.layout.places.get(node.key);
+  draw(shapes, node) {
+    const position = this.layout.positions.get(node.key);
     const { width, height } = this.layout.card;
     const broken = marks(node, this.app.now);
-    const marked = broken.map(([, words_]) => words_).join("; ");
+    const marked = broken.map(([, description]) => description).join("; ");
     const chosen = this.app.chosen === node.key;
     if (
-      made.shown === node &&
-      made.spot === spot &&
-      made.marked === marked &&
-      made.chosen === chosen &&
-      made.wide === width
+      shapes.shown === node &&
+      shapes.position === position &&
+      shapes.marked === marked &&
+      shapes.chosen === chosen &&
+      shapes.wide === width
     )
       return;
-    Object.assign(made, { shown: node, spot, marked, chosen, wide: width });
-    if (!spot) return;
+    Object.assign(shapes, { shown: node, position, marked, chosen, wide: width });
+    if (!position) return;
     const view = record(node.view);
     const size = unit();
     const [left, top] = [-width / 2, -height / 2];
     const tight = width < size * 9;
-    made.node.style.setProperty("transform", `translate(${spot.x}px, ${spot.y}px)`);
-    set(made.rect, { x: left, y: top, width, height });
-    set(made.team, { x: left + size * 0.7, y: top + size * 0.8, width: 4, height: size * 2 });
-    set(made.name, { x: left + size * 1.4, y: top + size * 1.75 });
-    set(made.role, { x: left + size * 1.4, y: top + size * 2.85 });
-    setText(made.name, cut(node.name, tight ? 5 : 9));
+    shapes.node.style.setProperty("transform", `translate(${position.x}px, ${position.y}px)`);
+    set(shapes.rect, { x: left, y: top, width, height });
+    set(shapes.team, { x: left + size * 0.7, y: top + size * 0.8, width: 4, height: size * 2 });
+    set(shapes.name, { x: left + size * 1.4, y: top + size * 1.75 });
+    set(shapes.role, { x: left + size * 1.4, y: top + size * 2.85 });
+    setText(shapes.name, cut(node.name, tight ? 5 : 9));
     setText(
-      made.role,
+      shapes.role,
       cut(
         tight ? words(roleOf(node)) : `${words(roleOf(node))} · ${text(view.team, "no team")}`,
         tight ? 12 : Math.floor(width / (size * 0.5)),
       ),
     );
-    const [queued, most] = [number(view.queued), number(view.queue_limit)];
+    const [queued, limit] = [number(view.queued), number(view.queue_limit)];
     const place = { x: left + size * 0.7, width: width - size * 1.4, size };
-    fillBar(made.queue, queued, most, { ...place, y: top + size * 4.3 });
-    const below = top + size * (most > 0 || queued > 0 ? 6 : 4.9);
-    fillBar(made.active, number(view.active), number(view.active_limit), { ...place, y: below });
-    set(made.fault, { x: 0, y: -top + size * 1.1, "text-anchor": "middle" });
+    fillBar(shapes.queue, queued, limit, { ...place, y: top + size * 4.3 });
+    const below = top + size * (limit > 0 || queued > 0 ? 6 : 4.9);
+    fillBar(shapes.active, number(view.active), number(view.active_limit), { ...place, y: below });
+    set(shapes.fault, { x: 0, y: -top + size * 1.1, "text-anchor": "middle" });
     setText(
-      made.fault,
+      shapes.fault,
       broken.length > 1 ? `${broken.length} faults` : cut(broken[0]?.[1] ?? "", 26),
     );
-    set(made.mark, {
+    set(shapes.mark, {
       transform: `translate(${-left - size * 0.5} ${top + size * 0.5}) scale(${size / 15})`,
       visibility: broken.length > 0 ? "visible" : "hidden",
     });
     const icons = broken.map(([name]) => name).join();
-    if (made.icons !== icons) {
-      made.icons = icons;
-      made.mark.replaceChildren(...(broken.length > 0 ? badge(broken[0][0]) : []));
+    if (shapes.icons !== icons) {
+      shapes.icons = icons;
+      shapes.mark.replaceChildren(...(broken.length > 0 ? badge(broken[0][0]) : []));
     }
     const load = `${count(view.queued)} queued, ${count(view.active)} active`;
     const label = `overlay ${node.name}, ${words(roleOf(node))}, ${words(node.health)}, ${load}`;
-    set(made.node, {
+    set(shapes.node, {
       "data-health": node.health,
       "data-team": text(view.team),
       "data-chosen": chosen,
@@ -145,33 +145,36 @@ export class Drawing {
       "aria-label": `${label}${marked ? `, ${marked}` : ""}`,
     });
     setText(
-      made.title,
+      shapes.title,
       `${node.name}: ${words(node.health)}\n${node.address}${marked ? `\n${marked}` : ""}`,
     );
   }
 
-  drawEdge(made, [one, other]) {
-    const [a, b] = [this.layout.places.get(one.key), this.layout.places.get(other.key)];
-    if (made.one === one && made.other === other && made.a === a) return;
-    Object.assign(made, { one, other, a });
+  drawEdge(shapes, [one, other]) {
+    const [a, b] = [this.layout.positions.get(one.key), this.layout.positions.get(other.key)];
+    if (shapes.one === one && shapes.other === other && shapes.a === a) return;
+    Object.assign(shapes, { one, other, a });
     if (!a || !b) return;
-    set(made.line, { x1: a.x, y1: a.y, x2: b.x, y2: b.y });
-    const silent = (from, to) =>
+    set(shapes.line, { x1: a.x, y1: a.y, x2: b.x, y2: b.y });
+    const seesDown = (from, to) =>
       list(record(from.view).neighbours).some(
         (each) => Array.isArray(each) && text(each[0]) === to.name && each[1] === false,
       );
     const dead =
-      silent(one, other) ||
-      silent(other, one) ||
+      seesDown(one, other) ||
+      seesDown(other, one) ||
       one.health === "unreachable" ||
       other.health === "unreachable";
     const broken = severed(one, other);
-    set(made.node, { "data-dead": dead && !broken, "data-cut": broken });
-    set(made.mark, {
+    set(shapes.node, { "data-dead": dead && !broken, "data-cut": broken });
+    set(shapes.mark, {
       transform: `translate(${(a.x + b.x) / 2} ${(a.y + b.y) / 2}) scale(${unit() / 15})`,
     });
     const life = dead ? "no heartbeats" : "connected";
-    setText(made.title, `${one.name} – ${other.name}: ${broken ? "cut by a fault" : life}`);
+    setText(
+      shapes.title,
+      `${one.name} – ${other.name}: ${broken ? "partitioned by a fault" : life}`,
+    );
   }
 
   update(app, jumped) {
@@ -187,8 +190,8 @@ export class Drawing {
           list(record(each.view).neighbours).map((peer) => text(list(peer)[0])),
       )
       .join()}`;
-    if (key !== this.laid) {
-      this.laid = key;
+    if (key !== this.layoutKey) {
+      this.layoutKey = key;
       this.layout = graph(nodes, width, size);
       set(this.picture, {
         viewBox: `0 0 ${width} ${this.layout.height}`,
@@ -211,9 +214,9 @@ export class Drawing {
 
   /** Animates new actions and traces. */
   react({ state, live }, jumped) {
-    if (this.acted !== state.actions) {
-      const known = new Set(this.acted ?? state.actions);
-      this.acted = state.actions;
+    if (this.knownActions !== state.actions) {
+      const known = new Set(this.knownActions ?? state.actions);
+      this.knownActions = state.actions;
       for (const action of jumped ? [] : state.actions) {
         if (known.has(action) || action.system !== "overlay") continue;
         if (action.traceId) this.seen.add(action.traceId);
@@ -240,8 +243,8 @@ export class Drawing {
         .filter((id) => id && !this.seen.has(id));
       for (const id of fresh) this.seen.add(id);
       if (this.seen.size > 500) this.seen = new Set([...this.seen].slice(-100));
-      if (this.begun) for (const id of fresh.slice(0, 2)) await this.trace(id);
-      this.begun = true;
+      if (this.hasPolled) for (const id of fresh.slice(0, 2)) await this.trace(id);
+      this.hasPolled = true;
     } catch {
       // A trace that cannot be fetched is not animated.
     }
@@ -268,11 +271,11 @@ export class Drawing {
 
   /** Animates the hops [from, to, depth] in order, and then the responses. */
   fly(steps) {
-    const spot = (name) => this.layout?.places.get(`overlay/${name}`);
+    const position = (name) => this.layout?.positions.get(`overlay/${name}`);
     const deepest = Math.max(0, ...steps.map((step) => step[2]));
     for (const [from, to, depth] of steps) {
-      const at = spot(to);
-      const start = from === null ? at && { x: at.x, y: 0 } : spot(from);
+      const at = position(to);
+      const start = from === null ? at && { x: at.x, y: 0 } : position(from);
       this.flights.launch({
         from: start,
         to: at,
@@ -297,11 +300,11 @@ export class Drawing {
 }
 
 /** The hops of a response, [from name or null, to name, depth], in the order of the visits. */
-function hops(answer) {
+function hops(response) {
   const depth = new Map();
-  return list(record(answer).visits).map((visit) => {
-    const { process, asked_by } = record(visit);
-    const [name, from] = [text(process), text(asked_by) || null];
+  return list(record(response).visits).map((visit) => {
+    const { process, parent } = record(visit);
+    const [name, from] = [text(process), text(parent) || null];
     depth.set(name, (depth.get(from) ?? -1) + 1);
     return [from, name, depth.get(name)];
   });
@@ -320,20 +323,25 @@ function bar(kind) {
   };
 }
 
-function fillBar(made, is, most, { x, y, width, size }) {
-  const part = most > 0 ? clamp(is / most, 0, 1) : 0;
-  set(made.node, {
-    visibility: most > 0 || is > 0 ? "visible" : "hidden",
+function fillBar(shapes, value, limit, { x, y, width, size }) {
+  const part = limit > 0 ? clamp(value / limit, 0, 1) : 0;
+  set(shapes.node, {
+    visibility: limit > 0 || value > 0 ? "visible" : "hidden",
     "data-full": part > 0.8,
   });
-  set(made.label, { x, y });
-  set(made.value, { x: x + width, y });
-  setText(made.value, width < size * 7 ? count(is) : `${count(is)} of ${count(most)}`);
-  set(made.track, { x, y: y + size * 0.33, width: Math.max(0, width), height: size * 0.33 });
-  set(made.fill, { x, y: y + size * 0.33, width: Math.max(0, width * part), height: size * 0.33 });
+  set(shapes.label, { x, y });
+  set(shapes.value, { x: x + width, y });
+  setText(shapes.value, width < size * 7 ? count(value) : `${count(value)} of ${count(limit)}`);
+  set(shapes.track, { x, y: y + size * 0.33, width: Math.max(0, width), height: size * 0.33 });
+  set(shapes.fill, {
+    x,
+    y: y + size * 0.33,
+    width: Math.max(0, width * part),
+    height: size * 0.33,
+  });
 }
 
-function edgeMade(id) {
+function createEdge(id) {
   const parts = {
     line: svg("line"),
     title: svg("title"),

@@ -1,8 +1,8 @@
 //! Checks the guarantees of the overlay: limits are kept, and a response names all processes that
 //! did not take part.
 //!
-//! The views tell which processes should take part. One with an empty part of a payload is not
-//! asked, so if the payload was split, only a gap between its parts is detected.
+//! The views show which processes should take part. A process with an empty part receives no
+//! request, so if the payload was split, only a gap between its parts is detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,16 +13,16 @@ use overlay_protocol::Role;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::client::Answer;
+use crate::client::{Part, Response};
 use crate::config::{self, Process};
 
-/// Responses are judged only if the topology has not changed for this long.
-const SETTLED_MS: u64 = 10_000;
+/// Responses are checked only if the topology has not changed for this long.
+const STABLE_MS: u64 = 10_000;
 
 #[derive(Debug)]
 pub(crate) struct OverlayChecks {
     limits: ViewChecks,
-    nothing_silent: Verdict,
+    no_silent_omission: Verdict,
     /// The processes by name, without their addresses.
     processes: BTreeMap<String, Process>,
     /// When one of them last had another role, team or neighbour.
@@ -37,8 +37,8 @@ impl Default for OverlayChecks {
                 "No process exceeds its limits of active and queued requests",
                 within_limits,
             )]),
-            nothing_silent: Verdict::new(
-                "overlay/nothing-silent",
+            no_silent_omission: Verdict::new(
+                "overlay/no-silent-omission",
                 "A response lists all missing processes, and is complete only if there are none",
             ),
             processes: BTreeMap::new(),
@@ -50,7 +50,7 @@ impl Default for OverlayChecks {
 impl Checks for OverlayChecks {
     fn verdicts(&mut self) -> Vec<&mut Verdict> {
         let mut verdicts = self.limits.verdicts();
-        verdicts.push(&mut self.nothing_silent);
+        verdicts.push(&mut self.no_silent_omission);
         verdicts
     }
 
@@ -75,29 +75,30 @@ impl Checks for OverlayChecks {
         }
     }
 
-    fn answered(&mut self, time: Time, answer: &Value) {
+    fn answered(&mut self, time: Time, response: &Value) {
         // A request for one team does not reach the other.
-        let is_for_all = answer.get("team").is_none_or(|team| team == "both");
-        let Ok(answer) = Answer::deserialize(answer) else { return };
-        let root = answer.visits.first().and_then(|visit| self.processes.get(&visit.process));
-        let has_settled = self.changed_at.saturating_add(SETTLED_MS) <= time.at;
-        let Some(root) = root.filter(|_| is_for_all && has_settled) else { return };
-        let wrong = match answer.result.contains("-processed") {
-            true => self.silent(root, &answer),
-            false => gap(&answer),
+        let is_for_all = response.get("team").is_none_or(|team| team == "both");
+        let Ok(response) = Response::deserialize(response) else { return };
+        let root = response.visits.first().and_then(|visit| self.processes.get(&visit.process));
+        let is_stable = self.changed_at.saturating_add(STABLE_MS) <= time.at;
+        let Some(root) = root.filter(|_| is_for_all && is_stable) else { return };
+        let violation = match response.result.contains("-processed") {
+            true => self.unreported(root, &response),
+            false => gap(&response),
         };
-        let wrong = wrong.map(|wrong| format!("response at {}: {wrong}", clock(time.at)));
-        self.nothing_silent.judge(time.at, wrong);
+        let violation =
+            violation.map(|violation| format!("response at {}: {violation}", clock(time.at)));
+        self.no_silent_omission.judge(time.at, violation);
     }
 }
 
 impl OverlayChecks {
-    fn silent(&self, root: &Process, answer: &Answer) -> Option<String> {
-        let visits = answer.visits.iter().map(|visit| &*visit.process).collect();
-        let missing = answer.missing.iter().map(|missing| &*missing.process).collect();
+    fn unreported(&self, root: &Process, response: &Response) -> Option<String> {
+        let visits = response.visits.iter().map(|visit| &*visit.process).collect();
+        let missing = response.missing.iter().map(|missing| &*missing.process).collect();
         let team = if root.role == Role::Leader { "both" } else { root.team.name() };
-        let silent = silent(&expected(&self.processes, &root.id, team), &visits, &missing)?;
-        Some(format!("{silent} did not take part, but is not listed as missing"))
+        let unreported = unreported(&expected(&self.processes, &root.id, team), &visits, &missing)?;
+        Some(format!("{unreported} did not take part, but is not listed as missing"))
     }
 }
 
@@ -111,7 +112,7 @@ fn within_limits(view: &Value) -> Option<Result<(), String>> {
     Some(Ok(()))
 }
 
-/// Reads what a process shows of its configuration.
+/// Reads the configuration of a process from its view.
 fn process(view: &Value) -> Option<Process> {
     let neighbours = view["neighbours"].as_array()?.iter();
     let neighbours = neighbours.map(|neighbour| Some(neighbour[0].as_str()?.to_owned()));
@@ -125,7 +126,7 @@ fn process(view: &Value) -> Option<Process> {
     })
 }
 
-/// The processes that take part in a request to `root`, each with the one that asks it.
+/// The processes that take part in a request to `root`, each with its parent.
 pub(crate) fn expected<'a>(
     processes: &'a BTreeMap<String, Process>,
     root: &str,
@@ -147,24 +148,25 @@ pub(crate) fn expected<'a>(
 
 /// Returns an expected process that did not take part, and is neither missing nor behind a missing
 /// one.
-pub(crate) fn silent<'a>(
+pub(crate) fn unreported<'a>(
     expected: &[(&'a str, &str)],
     visits: &BTreeSet<&str>,
     missing: &BTreeSet<&str>,
 ) -> Option<&'a str> {
     let mut absent = expected.iter().filter(|(process, _)| !visits.contains(process));
-    let silent = absent.find(|(process, by)| !missing.contains(process) && !missing.contains(by));
-    silent.map(|(process, _)| *process)
+    let unreported =
+        absent.find(|(process, parent)| !missing.contains(process) && !missing.contains(parent));
+    unreported.map(|(process, _)| *process)
 }
 
-/// Returns what is wrong if no process has handled a part of the payload, and none is missing.
-fn gap(answer: &Answer) -> Option<String> {
-    let parts = answer.visits.iter().filter_map(|visit| visit.part);
-    let missing = answer.missing.iter().filter_map(|missing| missing.part);
+/// Returns an error if a part of the payload was neither processed nor reported as missing.
+fn gap(response: &Response) -> Option<String> {
+    let parts = response.visits.iter().filter_map(|visit| visit.part);
+    let missing = response.missing.iter().filter_map(|missing| missing.part);
     let mut parts: Vec<_> = parts.chain(missing).collect();
     parts.sort_unstable();
     let mut end = 0;
-    for (offset, length) in parts {
+    for Part { offset, length } in parts {
         if end < offset {
             return Some(format!("no process handled the bytes {end} to {}", offset - 1));
         }
@@ -180,7 +182,7 @@ mod tests {
 
     use super::*;
 
-    const SILENT: &str = "overlay/nothing-silent";
+    const NO_SILENT_OMISSION: &str = "overlay/no-silent-omission";
     const SIX: [(&str, &str, &str, &[&str]); 6] = [
         ("A", "leader", "green", &["B", "E"]),
         ("B", "team_leader", "green", &["A", "C", "D"]),
@@ -190,8 +192,8 @@ mod tests {
         ("F", "worker", "pink", &["E"]),
     ];
 
-    fn actor(place: usize, active: u64) -> Actor {
-        let (name, role, team, neighbours) = SIX[place];
+    fn actor(index: usize, active: u64) -> Actor {
+        let (name, role, team, neighbours) = SIX[index];
         let neighbours = neighbours.iter().map(|name| json!([name, true])).collect::<Value>();
         let view = json!({ "id": name, "role": role, "team": team, "neighbours": neighbours,
             "active": active, "active_limit": 100, "queued": 0, "queue_limit": 200 });
@@ -200,26 +202,26 @@ mod tests {
 
     fn stage() -> Stage {
         let mut stage = Stage::new(OverlayChecks::default());
-        (0..SIX.len()).for_each(|place| stage.see(&actor(place, 0)));
+        (0..SIX.len()).for_each(|index| stage.see(&actor(index, 0)));
         stage
     }
 
-    /// The answer of these processes, such as `ABC`.
-    fn answer(visits: &str, missing: &str) -> Value {
+    /// The response of these processes, such as `ABC`.
+    fn response(visits: &str, missing: &str) -> Value {
         let visit = |name: char| {
-            json!({ "process": name, "role": "", "team": "", "asked_by": "", "queued_us": 0,
+            json!({ "process": name, "role": "", "team": "", "parent": "", "queued_us": 0,
                 "total_us": 0, "part": null })
         };
-        let absent = |name: char| json!({ "process": name, "reason": "late", "part": null });
+        let absent = |name: char| json!({ "process": name, "reason": "timed_out", "part": null });
         json!({ "result": "A|C-processed", "complete": missing.is_empty(), "detours": [],
             "visits": visits.chars().map(visit).collect::<Value>(),
             "missing": missing.chars().map(absent).collect::<Value>() })
     }
 
     #[track_caller]
-    fn judged(answer: &Value) -> Stage {
+    fn checked(response: &Value) -> Stage {
         let mut stage = stage();
-        stage.checker.answered(stage.at, answer);
+        stage.checker.answered(stage.at, response);
         stage
     }
 
@@ -229,44 +231,45 @@ mod tests {
         for (visits, missing) in
             [("ABCEFD", ""), ("ABCEF", "D"), ("ABC", "E"), ("ABCD", "EF"), ("BC", ""), ("EFD", "")]
         {
-            judged(&answer(visits, missing)).assert_passed(SILENT);
+            checked(&response(visits, missing)).assert_passed(NO_SILENT_OMISSION);
         }
-        for (visits, missing, silent) in
+        for (visits, missing, unreported) in
             [("ABCEF", "", "D"), ("ABC", "DF", "E"), ("B", "", "C"), ("ABC", "", "E")]
         {
-            let words = format!("{silent} did not take part");
-            judged(&answer(visits, missing)).assert_failed(SILENT, &[&words]);
+            let message = format!("{unreported} did not take part");
+            checked(&response(visits, missing)).assert_failed(NO_SILENT_OMISSION, &[&message]);
         }
-        let mut green = answer("ABC", "");
+        let mut green = response("ABC", "");
         green["team"] = "green".into();
-        judged(&green).assert_inconclusive(SILENT);
-        judged(&json!({ "steps": 6, "failed": 0 })).assert_inconclusive(SILENT);
+        checked(&green).assert_inconclusive(NO_SILENT_OMISSION);
+        checked(&json!({ "steps": 6, "failed": 0 })).assert_inconclusive(NO_SILENT_OMISSION);
     }
 
     #[test]
     fn gap_between_the_parts_of_a_payload_is_detected() {
-        let mut split = answer("ABCEFD", "");
+        let mut split = response("ABCEFD", "");
         split["result"] = "1 2 90".into();
         (split["visits"][2]["part"], split["visits"][4]["part"]) =
-            (json!([0, 30]), json!([30, 60]));
-        judged(&split).assert_passed(SILENT);
-        split["visits"][4]["part"] = json!([60, 30]);
-        judged(&split).assert_failed(SILENT, &["no process handled the bytes 30 to 59"]);
+            (json!({ "offset": 0, "length": 30 }), json!({ "offset": 30, "length": 60 }));
+        checked(&split).assert_passed(NO_SILENT_OMISSION);
+        split["visits"][4]["part"] = json!({ "offset": 60, "length": 30 });
+        checked(&split)
+            .assert_failed(NO_SILENT_OMISSION, &["no process handled the bytes 30 to 59"]);
     }
 
     #[test]
-    fn process_is_expected_once_its_configuration_has_settled() {
+    fn process_is_expected_once_its_configuration_is_stable() {
         let mut stage = stage();
         stage.checker.forget(stage.at, "overlay/D");
-        stage.checker.answered(stage.at, &answer("ABCEF", ""));
-        stage.assert_passed(SILENT);
+        stage.checker.answered(stage.at, &response("ABCEF", ""));
+        stage.assert_passed(NO_SILENT_OMISSION);
         let mut late = actor(3, 0);
         late.started = Some(stage.at);
         stage.see(&late);
-        stage.checker.answered(stage.at + 9_000, &answer("ABCEF", ""));
-        stage.assert_passed(SILENT);
-        stage.checker.answered(stage.at + 10_000, &answer("ABCEF", ""));
-        stage.assert_failed(SILENT, &["D did not take part"]);
+        stage.checker.answered(stage.at + 9_000, &response("ABCEF", ""));
+        stage.assert_passed(NO_SILENT_OMISSION);
+        stage.checker.answered(stage.at + 10_000, &response("ABCEF", ""));
+        stage.assert_failed(NO_SILENT_OMISSION, &["D did not take part"]);
     }
 
     #[test]

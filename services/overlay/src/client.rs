@@ -1,7 +1,7 @@
-//! The client of a process. A process without our service, such as a student's, is asked in the
-//! course's protocol.
+//! The client of a process. It falls back to the compat protocol for a legacy server, which has
+//! only the service of the course document (`docs/origin.md`).
 
-mod course;
+mod compat;
 
 use std::time::Duration;
 
@@ -15,36 +15,36 @@ use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
 /// Limits a response, in bytes.
-const ANSWER_LIMIT: usize = 4 << 20;
+const RESPONSE_LIMIT: usize = 4 << 20;
 
-pub use proto::compat::MetricsResponse as CourseMetrics;
+pub use proto::compat::MetricsResponse as CompatMetrics;
 pub use proto::ensemble::overlay::v1::{GetMetricsResponse as Metrics, Operation, Team};
 
 /// Sends requests to one process. Clones share its connection.
 #[derive(Clone, Debug)]
 pub struct Client {
     service: OverlayServiceClient<Channel>,
-    course: OverlayNodeClient<Channel>,
+    compat: OverlayNodeClient<Channel>,
 }
 
-/// The load of a process, in the protocol that it has.
+/// The load of a process, in the protocol that it supports.
 #[derive(Clone, Debug)]
 pub enum Load {
-    /// From a process of ours.
-    Ours(Metrics),
-    /// From a process that has only the course's protocol.
-    Course(CourseMetrics),
+    /// From a process with `OverlayService`.
+    Native(Metrics),
+    /// From a legacy server.
+    Compat(CompatMetrics),
 }
 
 /// The combined result of all processes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Answer {
+pub struct Response {
     /// The text, the counts like `wc`, or the digest like `b3sum`.
     pub result: String,
     /// Whether the result is complete. A count or a digest is complete if every byte was processed,
     /// by any worker.
     pub complete: bool,
-    /// The processes that took part, in the order of the tree. The course's protocol has none.
+    /// The processes that took part, in the order of the tree. The compat protocol has none.
     pub visits: Vec<Visit>,
     /// The processes that did not take part.
     pub missing: Vec<Missing>,
@@ -61,14 +61,23 @@ pub struct Visit {
     pub role: String,
     /// Its team.
     pub team: String,
-    /// The process that sent the request to it. Empty for the client.
-    pub asked_by: String,
+    /// The process that forwarded the request to it. Empty if a client sent it.
+    pub parent: String,
     /// Time in its queue, in microseconds.
     pub queued_us: u64,
     /// Time from request to response, in microseconds.
     pub total_us: u64,
-    /// First byte and number of bytes that it processed.
-    pub part: Option<(u64, u64)>,
+    /// The part of the payload that it processed.
+    pub part: Option<Part>,
+}
+
+/// A range of the payload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Part {
+    /// The first byte.
+    pub offset: u64,
+    /// The number of bytes.
+    pub length: u64,
 }
 
 /// A process that did not contribute.
@@ -76,10 +85,10 @@ pub struct Visit {
 pub struct Missing {
     /// The process.
     pub process: String,
-    /// `unreachable`, `late`, `busy` or `visited`; `not in the result` in the course's protocol.
+    /// `unreachable`, `timed_out`, `busy` or `visited`; `not in the result` in the compat protocol.
     pub reason: String,
-    /// First byte and number of bytes that were not processed as a result.
-    pub part: Option<(u64, u64)>,
+    /// The part of the payload that was not processed as a result.
+    pub part: Option<Part>,
 }
 
 /// A team that was reached without its leader.
@@ -93,26 +102,26 @@ pub struct Detour {
 
 /// Why a request failed.
 #[derive(Clone, Debug)]
-pub enum Refusal {
+pub enum Error {
     /// A limit was reached. Retry after this time.
     Exhausted(Duration),
     /// The deadline passed.
     Expired,
     /// The request is invalid, so a retry does not help.
     Invalid(String),
-    /// The process did not answer. It may have processed the request.
+    /// The process did not respond. It may have processed the request.
     Failed(String),
     /// The server does not have the service.
     Unsupported(String),
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Exhausted(after) => {
                 write!(f, "too many requests are waiting; retry in {after:?}")
             }
-            Self::Expired => write!(f, "no answer in time"),
+            Self::Expired => write!(f, "no response in time"),
             Self::Invalid(reason) | Self::Failed(reason) | Self::Unsupported(reason) => {
                 f.write_str(reason)
             }
@@ -120,9 +129,9 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for Error {}
 
-impl From<Status> for Refusal {
+impl From<Status> for Error {
     fn from(status: Status) -> Self {
         let (code, message) = (status.code(), status.message());
         if matches!(loss(&status), Some(Loss::Unsent | Loss::Broken)) {
@@ -154,55 +163,55 @@ impl Client {
         deadline: Duration,
     ) -> anyhow::Result<Self> {
         let channel = connector.connect(address, deadline).await?;
-        let course = OverlayNodeClient::new(channel.clone());
-        let service = OverlayServiceClient::new(channel).max_decoding_message_size(ANSWER_LIMIT);
-        Ok(Self { service, course })
+        let compat = OverlayNodeClient::new(channel.clone());
+        let service = OverlayServiceClient::new(channel).max_decoding_message_size(RESPONSE_LIMIT);
+        Ok(Self { service, compat })
     }
 
     /// Sends a payload through the overlay and waits for the result, for at most `deadline`.
     ///
     /// # Errors
     ///
-    /// The error says whether a retry can help.
+    /// The variant shows whether a retry can help.
     pub async fn forward(
         &self,
         payload: Vec<u8>,
         operation: Operation,
         team: Team,
         deadline: Duration,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<Response, Error> {
         let message = pb::ForwardRequest {
             payload: payload.into(),
             hops: Vec::new(),
             operation: operation.into(),
             team: team.into(),
-            budget_ms: Some(u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX)),
+            timeout_ms: Some(u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX)),
         };
         let payload = message.payload.clone();
         let mut request = Request::new(message);
-        // The process returns a partial result at the end of its budget, so the call must last
+        // The process returns a partial result at its deadline, so the call must last
         // slightly longer.
         request.set_timeout(deadline + Duration::from_millis(200));
         match self.service.clone().forward(request).await {
-            Ok(answer) => Ok(Answer::new(answer.into_inner(), operation)),
+            Ok(response) => Ok(Response::new(response.into_inner(), operation)),
             Err(status) if status.code() == Code::Unimplemented => {
-                self.course_forward(&payload, operation, team, deadline).await
+                self.compat_forward(&payload, operation, team, deadline).await
             }
             Err(status) => Err(status.into()),
         }
     }
 
-    /// Returns the state of a process that may not be ours.
+    /// Returns the state of a process, which may be a legacy server.
     ///
     /// # Errors
     ///
-    /// The process does not answer before the deadline.
+    /// The process does not respond before the deadline.
     pub async fn load(&self, deadline: Duration) -> anyhow::Result<Load> {
         match self.metrics(deadline).await {
-            Err(error) if matches!(error.downcast_ref(), Some(Refusal::Unsupported(_))) => {
-                Ok(Load::Course(self.course_metrics(deadline).await?))
+            Err(error) if matches!(error.downcast_ref(), Some(Error::Unsupported(_))) => {
+                Ok(Load::Compat(self.compat_metrics(deadline).await?))
             }
-            metrics => metrics.map(Load::Ours),
+            metrics => metrics.map(Load::Native),
         }
     }
 
@@ -210,34 +219,34 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The process does not answer before the deadline.
+    /// The process does not respond before the deadline.
     pub async fn metrics(&self, deadline: Duration) -> anyhow::Result<Metrics> {
         let request = chassis::client::request(pb::GetMetricsRequest {}, deadline);
         let mut service = self.service.clone();
-        let answer = tokio::time::timeout(deadline, service.get_metrics(request))
+        let response = tokio::time::timeout(deadline, service.get_metrics(request))
             .await
-            .context("no answer in time")?;
-        Ok(answer.map_err(Refusal::from)?.into_inner())
+            .context("no response in time")?;
+        Ok(response.map_err(Error::from)?.into_inner())
     }
 }
 
-fn range(part: Option<pb::Part>) -> Option<(u64, u64)> {
-    part.map(|part| (part.offset, part.length))
+fn range(part: Option<pb::Part>) -> Option<Part> {
+    part.map(|part| Part { offset: part.offset, length: part.length })
 }
 
-impl Answer {
-    fn new(answer: pb::ForwardResponse, operation: Operation) -> Self {
+impl Response {
+    fn new(response: pb::ForwardResponse, operation: Operation) -> Self {
         let complete = match operation {
             Operation::WordCount | Operation::Digest => {
-                answer.missing.iter().all(|missing| missing.part.is_none())
+                response.missing.iter().all(|missing| missing.part.is_none())
             }
-            Operation::Process | Operation::Unspecified => answer.missing.is_empty(),
+            Operation::Process | Operation::Unspecified => response.missing.is_empty(),
         };
         let visit = |visit: pb::Visit| Visit {
             process: visit.process_id,
             role: visit.role,
             team: visit.team,
-            asked_by: visit.asked_by,
+            parent: visit.parent,
             queued_us: visit.queued_us,
             total_us: visit.total_us,
             part: range(visit.part),
@@ -249,11 +258,11 @@ impl Answer {
         };
         let detour = |detour: pb::Detour| Detour { team: detour.team, through: detour.through };
         Self {
-            result: answer.result,
+            result: response.result,
             complete,
-            visits: answer.visits.into_iter().map(visit).collect(),
-            missing: answer.missing.into_iter().map(missing).collect(),
-            detours: answer.detours.into_iter().map(detour).collect(),
+            visits: response.visits.into_iter().map(visit).collect(),
+            missing: response.missing.into_iter().map(missing).collect(),
+            detours: response.detours.into_iter().map(detour).collect(),
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The configuration file, with the keys of the assignment: `processes.<id>.{id, role, team, host,
-//! port, neighbors}`.
+//! The configuration file, with the keys of the course document (`docs/origin.md`):
+//! `processes.<id>.{id, role, team, host, port, neighbors}`.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use overlay_protocol::{Place, Role, Team, Topology};
+use overlay_protocol::{ProcessInfo, Role, Team, Topology};
 use protocol::NodeId;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -122,8 +122,8 @@ impl Config {
                 neighbours.push(neighbour);
             }
             let Process { role, team, .. } = *process;
-            let place = Place { name: key.clone(), role, team, neighbours };
-            topology.places.insert(numbers[key.as_str()], place);
+            let info = ProcessInfo { name: key.clone(), role, team, neighbours };
+            topology.processes.insert(numbers[key.as_str()], info);
         }
         Ok(topology)
     }

@@ -19,13 +19,13 @@ const HEIGHT: usize = 3 * ROW + MARGIN + 20;
 /// lines between neighbours. Colours show the teams.
 pub(crate) fn graph(config: &Config) -> String {
     let hosts: BTreeSet<_> = config.processes.values().map(|process| &process.host).collect();
-    let (mut places, mut boxes, mut left) = (BTreeMap::new(), String::new(), 0);
+    let (mut positions, mut boxes, mut left) = (BTreeMap::new(), String::new(), 0);
     for host in hosts {
         let mut in_row = [0; 3];
         for (id, process) in config.processes.iter().filter(|(_, process)| process.host == *host) {
             let row = process.role as usize;
             let x = left + MARGIN + in_row[row] * COLUMN;
-            places.insert(id.as_str(), (x, 100 + row * ROW));
+            positions.insert(id.as_str(), (x, 100 + row * ROW));
             in_row[row] += 1;
         }
         let width = (in_row.into_iter().max().unwrap_or(1) - 1) * COLUMN + 2 * MARGIN;
@@ -47,8 +47,8 @@ pub(crate) fn graph(config: &Config) -> String {
          font-family=\"system-ui, sans-serif\" text-anchor=\"middle\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n{boxes}"
     );
-    edges(config, &places, &mut svg);
-    for (id, &(x, y)) in &places {
+    edges(config, &positions, &mut svg);
+    for (id, &(x, y)) in &positions {
         let process = &config.processes[*id];
         let fill = match process.team {
             Team::Green => "#2da44e",
@@ -70,15 +70,15 @@ pub(crate) fn graph(config: &Config) -> String {
     svg + "</svg>\n"
 }
 
-fn edges(config: &Config, places: &BTreeMap<&str, (usize, usize)>, svg: &mut String) {
+fn edges(config: &Config, positions: &BTreeMap<&str, (usize, usize)>, svg: &mut String) {
     for (id, process) in &config.processes {
         for neighbour in &process.neighbors {
-            let Some(to) = places.get(neighbour.as_str()) else { continue };
+            let Some(to) = positions.get(neighbour.as_str()) else { continue };
             let mutual = config.processes[neighbour].neighbors.contains(id);
             if mutual && neighbour < id {
                 continue;
             }
-            let from = places[id.as_str()];
+            let from = positions[id.as_str()];
             let dash = if mutual { "" } else { " stroke-dasharray=\"6 5\"" };
             let _ = writeln!(
                 svg,

@@ -24,7 +24,7 @@ pub use self::workload::WORKLOAD;
 /// Limits a payload, in bytes.
 pub const PAYLOAD_LIMIT: usize = 8 << 20;
 
-/// The configuration in the original assignment.
+/// The configuration of the course document (`docs/origin.md`).
 pub const TWO_HOSTS: &str = include_str!("../two_hosts_config.json");
 
 /// The panel in the console.

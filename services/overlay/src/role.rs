@@ -29,36 +29,36 @@ chassis::settings! {
         id: String = "",
         /// Addresses that replace those in the file: `A=192.168.1.1:50051,B=…`.
         addresses: Option<String> = "",
-        /// The most concurrent requests.
+        /// The maximum number of concurrent requests.
         active_limit: usize = "100",
-        /// The most queued requests; only a leader has a queue.
+        /// The maximum number of queued requests; only a leader has a queue.
         queue_limit: usize = "200",
-        /// The deadline of requests without their own, in milliseconds.
-        budget_ms: u64 = "10000",
+        /// The timeout of requests that have none, in milliseconds.
+        request_timeout_ms: u64 = "10000",
         /// Time between two heartbeats to each neighbour, in milliseconds.
         heartbeat_ms: u64 = "500",
         /// Time without heartbeats after which a neighbour counts as failed, in milliseconds.
-        patience_ms: u64 = "2000",
+        failure_timeout_ms: u64 = "2000",
     }
 }
 
 // These are statics because the code of a constant is compiled again in every binary that uses it.
 
-/// The process with the queue: A in the assignment.
+/// The process with the queue: A in the course document (`docs/origin.md`).
 pub static LEADER: Role = role(
     "overlay-leader",
     "The leader of the overlay: takes requests into its queue and fans them out to the teams.",
     |chassis| Box::pin(process(chassis, overlay_protocol::Role::Leader)),
 );
 
-/// The head of a team: B and E in the assignment.
+/// The leader of a team: B and E.
 pub static TEAM_LEADER: Role = role(
     "overlay-team-leader",
     "A team leader of the overlay: splits requests among its neighbouring workers.",
     |chassis| Box::pin(process(chassis, overlay_protocol::Role::TeamLeader)),
 );
 
-/// A member of a team: C, D and F in the assignment.
+/// A member of a team: C, D and F.
 pub static WORKER: Role =
     role("overlay-worker", "A worker of the overlay: does the work.", |chassis| {
         Box::pin(process(chassis, overlay_protocol::Role::Worker))
@@ -103,25 +103,25 @@ fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
 /// Validates the settings of the protocol.
 fn protocol_config(settings: &Settings, me: NodeId) -> anyhow::Result<overlay_protocol::Config> {
     ensure!(settings.active_limit > 0, "OVERLAY_ACTIVE_LIMIT=0: use at least 1");
-    for (name, value, most) in [
+    for (name, value, max) in [
         ("OVERLAY_HEARTBEAT_MS", settings.heartbeat_ms, 60_000),
-        ("OVERLAY_PATIENCE_MS", settings.patience_ms, 600_000),
-        ("OVERLAY_BUDGET_MS", settings.budget_ms, 60_000),
+        ("OVERLAY_FAILURE_TIMEOUT_MS", settings.failure_timeout_ms, 600_000),
+        ("OVERLAY_REQUEST_TIMEOUT_MS", settings.request_timeout_ms, 60_000),
     ] {
-        ensure!((1..=most).contains(&value), "{name}={value}: use 1 to {most}");
+        ensure!((1..=max).contains(&value), "{name}={value}: use 1 to {max}");
     }
-    let (heartbeat, patience) = (settings.heartbeat_ms, settings.patience_ms);
+    let (heartbeat, failure_timeout) = (settings.heartbeat_ms, settings.failure_timeout_ms);
     ensure!(
-        patience >= 2 * heartbeat,
-        "OVERLAY_PATIENCE_MS={patience}: use at least twice OVERLAY_HEARTBEAT_MS={heartbeat}, or \
-         live neighbours count as failed"
+        failure_timeout >= 2 * heartbeat,
+        "OVERLAY_FAILURE_TIMEOUT_MS={failure_timeout}: use at least twice \
+         OVERLAY_HEARTBEAT_MS={heartbeat}, or live neighbours count as failed"
     );
     Ok(overlay_protocol::Config {
         me,
         active_limit: settings.active_limit,
         queue_limit: settings.queue_limit,
         heartbeat: Duration::from_millis(heartbeat),
-        patience: Duration::from_millis(patience),
+        failure_timeout: Duration::from_millis(failure_timeout),
     })
 }
 
@@ -130,13 +130,13 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
     let config = config(&settings)?;
     let topology = Arc::new(config.topology()?);
     for problem in lint(&config) {
-        tracing::warn!(problem, "the file of processes");
+        tracing::warn!(problem, "problem in the configuration file");
     }
     let me = topology.named(&settings.id).context("OVERLAY_ID is not a process of the file")?;
-    let place = topology.place(me);
-    if place.role != role {
-        let binary = place.role.name().replace('_', "-");
-        bail!("{} is a {} in the file; run overlay-{binary}", place.name, place.role.name());
+    let info = topology.process(me);
+    if info.role != role {
+        let binary = info.role.name().replace('_', "-");
+        bail!("{} is a {} in the file; run overlay-{binary}", info.name, info.role.name());
     }
     // The process finishes its requests after the signal.
     let shutdown = std::mem::take(&mut chassis.shutdown);
@@ -152,18 +152,18 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
         events: chassis.events.clone(),
         shutdown,
         metrics: metrics.clone(),
-        budget: Duration::from_millis(settings.budget_ms),
+        timeout: Duration::from_millis(settings.request_timeout_ms),
         calls: Arc::new(Calls::new(inbox.clone())),
     };
     let mut random = StdRng::seed_from_u64(chassis::seed());
     let protocol = Overlay::new(protocol_config(&settings, me)?, (*topology).clone(), &mut random);
     let services = service.add_to(Services::default());
     let grace = Duration::from_millis(chassis.common.grace_ms);
-    tokio::spawn(service.clone().finish(grace, chassis.shutdown.clone()));
+    tokio::spawn(service.clone().drain(grace, chassis.shutdown.clone()));
     let driver = drive(me, protocol, service, receiver, chassis.faults.clone());
-    let named = move |name: &str| topology.named(name);
-    let seen = move |view| metrics.update(&view);
-    chassis.serve_protocol(&settings.id, services, inbox, named, seen, driver).await
+    let node_by_name = move |name: &str| topology.named(name);
+    let on_view = move |view| metrics.update(&view);
+    chassis.serve_protocol(&settings.id, services, inbox, node_by_name, on_view, driver).await
 }
 
 /// The links to the neighbours.
@@ -175,14 +175,14 @@ fn peers(
     inbox: Inbox<Overlay>,
 ) -> anyhow::Result<Peers<Overlay>> {
     let peer = |id: NodeId| {
-        let name = topology.place(id).name.clone();
+        let name = topology.process(id).name.clone();
         anyhow::Ok(Peer { id, address: config.process(&name)?.address(), name })
     };
     // An id is the position in the list of processes, so all need the same list.
-    let cluster = topology.places.values().map(|place| &*place.name).collect::<Vec<_>>().join(",");
-    let seeds = Some(topology.places.keys().copied().map(peer).collect::<Result<_, _>>()?);
+    let cluster = topology.processes.values().map(|info| &*info.name).collect::<Vec<_>>().join(",");
+    let seeds = Some(topology.processes.keys().copied().map(peer).collect::<Result<_, _>>()?);
     let identity = Identity { system: "overlay", version: VERSION, cluster, me: peer(me)?, seeds };
-    let neighbours = topology.place(me).neighbours.clone();
+    let neighbours = topology.process(me).neighbours.clone();
     let peers = Peers::with_hooks(chassis, identity, inbox, Neighbours(neighbours.clone()));
     for neighbour in neighbours {
         peers.add(peer(neighbour)?);

@@ -1,4 +1,5 @@
-//! The gRPC services of a process: `OverlayNode` from the assignment, and our `OverlayService`.
+//! The gRPC services of a process: `OverlayNode` from the course document (`docs/origin.md`), and
+//! `OverlayService`.
 
 mod metrics;
 mod wire;
@@ -29,9 +30,10 @@ use tracing::warn;
 pub(crate) use self::metrics::Metrics;
 use crate::{PAYLOAD_LIMIT, work};
 
-/// A payload and its metadata fit, in bytes.
+/// The maximum size of a message, in bytes: a payload and its metadata.
 const MESSAGE_LIMIT: usize = PAYLOAD_LIMIT + (64 << 10);
-const FINISHED_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a stopping process checks whether its requests have completed.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a rejection is delayed.
 const REJECTION_DELAY: Duration = Duration::from_millis(20);
 /// The limit of delayed rejections. Further ones are sent immediately.
@@ -51,14 +53,14 @@ pub(crate) struct Service {
     /// The stop signal. The process finishes its requests before it stops.
     pub(crate) shutdown: Shutdown,
     pub(crate) metrics: Arc<Metrics>,
-    /// The default time limit of a request.
-    pub(crate) budget: Duration,
+    /// The default timeout of a request.
+    pub(crate) timeout: Duration,
     pub(crate) calls: Arc<Calls>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Calls {
-    callers: PendingRequests<Overlay, Outcome>,
+    pending: PendingRequests<Overlay, Outcome>,
     /// Spans of active requests from neighbours.
     spans: Spans<(NodeId, RequestId)>,
     /// Limits delayed rejections.
@@ -70,7 +72,7 @@ pub(crate) struct Calls {
 impl Calls {
     pub(crate) fn new(inbox: Inbox<Overlay>) -> Self {
         Self {
-            callers: PendingRequests::new(inbox, Request::Cancel),
+            pending: PendingRequests::new(inbox, Request::Cancel),
             spans: Spans::default(),
             delayed_rejections: Semaphore::new(DELAYED_REJECTIONS_LIMIT),
             workers: Semaphore::new(thread::available_parallelism().map_or(1, NonZero::get)),
@@ -79,22 +81,22 @@ impl Calls {
 }
 
 impl Service {
-    /// Adds the service of the assignment, our own, and the links.
+    /// Adds the compat service, `OverlayService`, and the service for peers.
     pub(crate) fn add_to(&self, services: Services) -> Services {
-        let document = OverlayNodeServer::new(self.clone());
-        let own = OverlayServiceServer::new(self.clone());
+        let compat_server = OverlayNodeServer::new(self.clone());
+        let server = OverlayServiceServer::new(self.clone());
         services
-            .with(document.max_decoding_message_size(MESSAGE_LIMIT))
-            .with(own.max_decoding_message_size(MESSAGE_LIMIT))
+            .with(compat_server.max_decoding_message_size(MESSAGE_LIMIT))
+            .with(server.max_decoding_message_size(MESSAGE_LIMIT))
             .with(self.peers.service())
     }
 
     fn name(&self, id: NodeId) -> &str {
-        &self.topology.place(id).name
+        &self.topology.process(id).name
     }
 
     /// Sends a request to the protocol and waits for its outcome.
-    async fn ask(&self, mut task: Task, hops: Vec<NodeId>) -> Outcome {
+    async fn submit(&self, mut task: Task, hops: Vec<NodeId>) -> Outcome {
         if self.shutdown.is_requested() {
             return Err(stopping());
         }
@@ -102,16 +104,16 @@ impl Service {
             let length = task.part.bytes.len();
             return Err(invalid("payload", format!("{length} bytes; at most {PAYLOAD_LIMIT}")));
         }
-        if task.budget.is_zero() {
+        if task.timeout.is_zero() {
             return Err(Status::deadline_exceeded(
                 "the deadline had passed before the request arrived",
             ));
         }
-        task.budget = task.budget.min(wire::BUDGET_LIMIT);
+        task.timeout = task.timeout.min(wire::MAX_TIMEOUT);
         let span = Span::current();
         task.trace = span.trace();
-        let asking = self.calls.callers.ask(|request_id| Request::Forward(request_id, task, hops));
-        let outcome = asking.await.unwrap_or_else(|| Err(stopping()));
+        let pending = self.calls.pending.ask(|request_id| Request::Forward(request_id, task, hops));
+        let outcome = pending.await.unwrap_or_else(|| Err(stopping()));
         match &outcome {
             Ok(report) => self.record_missing(&span, &report.missing),
             Err(status) => self.delay_rejection(status).await,
@@ -134,10 +136,10 @@ impl Service {
 
     fn record_missing(&self, span: &Span, missing: &[Missing]) {
         if !missing.is_empty() {
-            let said =
+            let describe =
                 |missing: &Missing| format!("{} {:?}", self.name(missing.process), missing.reason);
-            let said: Vec<_> = missing.iter().map(said).collect();
-            span.note(names::MISSING, said.join(", "));
+            let descriptions: Vec<_> = missing.iter().map(describe).collect();
+            span.note(names::MISSING, descriptions.join(", "));
         }
     }
 
@@ -159,12 +161,12 @@ impl Service {
 
     /// Waits for a stop signal and finishes the open requests, for at most `grace`. Then closes the
     /// links and stops the process.
-    pub(crate) async fn finish(self, grace: Duration, process: Shutdown) {
+    pub(crate) async fn drain(self, grace: Duration, process: Shutdown) {
         self.shutdown.clone().requested().await;
         let finished = async {
             self.inbox.put(Input::Request(Request::Leave)).await;
             while self.inbox.view().await.is_some_and(|view| view.active + view.queued > 0) {
-                tokio::time::sleep(FINISHED_INTERVAL).await;
+                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
             }
             // When the next view arrives, the last responses have been sent.
             self.inbox.view().await;
@@ -178,8 +180,8 @@ impl Service {
 
     /// Starts a span for a request from a neighbour, as a child of the neighbour's span.
     fn begin_span(&self, from: NodeId, message: &mut Message) {
-        let Message::Question { request_id, task, .. } = message else { return };
-        let span = self.telemetry.span_under("overlay question", SpanKind::Server, task.trace);
+        let Message::Request { request_id, task, .. } = message else { return };
+        let span = self.telemetry.span_under("overlay request", SpanKind::Server, task.trace);
         if !span.is_none() {
             task.trace = span.trace();
             self.calls.spans.hold((from, *request_id), span);
@@ -191,11 +193,11 @@ impl Service {
         let (inbox, calls) = (self.inbox.clone(), self.calls.clone());
         tokio::spawn(async move {
             // The limit is the number of processors. Waiting requests may expire.
-            let _turn = calls.workers.acquire().await;
+            let _permit = calls.workers.acquire().await;
             let working = tokio::task::spawn_blocking(move || work::work(operation, &part));
             match working.await {
-                Ok(product) => {
-                    inbox.put(Input::Request(Request::Worked(request_id, product))).await;
+                Ok(result) => {
+                    inbox.put(Input::Request(Request::WorkDone(request_id, result))).await;
                 }
                 // The request expires and reports this part as late.
                 Err(error) => warn!(%error, "work failed"),
@@ -204,7 +206,7 @@ impl Service {
     }
 }
 
-/// Accepts links from neighbours alone.
+/// Accepts links only from neighbours.
 pub(crate) struct Neighbours(pub(crate) Vec<NodeId>);
 
 #[tonic::async_trait]
@@ -234,25 +236,25 @@ impl EffectHandler<Overlay> for Service {
 
     fn notify(&mut self, notification: Notification) {
         match notification {
-            Notification::Answered(request_id, report) => {
-                self.calls.callers.settle(request_id, Ok(report))
+            Notification::Completed(request_id, report) => {
+                self.calls.pending.settle(request_id, Ok(report))
             }
-            Notification::Refused(request_id, after) => {
+            Notification::Rejected(request_id, after) => {
                 let message = format!("too many requests are waiting; retry in {after:?}");
-                self.calls.callers.settle(request_id, Err(exhausted(message, after)));
+                self.calls.pending.settle(request_id, Err(exhausted(message, after)));
             }
             Notification::Expired(request_id) => {
                 let status =
                     Status::deadline_exceeded("the deadline passed before any work was done");
-                self.calls.callers.settle(request_id, Err(status));
+                self.calls.pending.settle(request_id, Err(status));
             }
             Notification::Work(request_id, operation, part) => {
                 self.work(request_id, operation, part)
             }
-            Notification::Event(Event::Lost(id)) => {
+            Notification::Event(Event::Down(id)) => {
                 self.events.tell(&format!("lost the connection to {}", self.name(id)))
             }
-            Notification::Event(Event::Found(id)) => {
+            Notification::Event(Event::Up(id)) => {
                 self.events.tell(&format!("connected to {}", self.name(id)));
             }
             Notification::Event(Event::Left(id)) => {
@@ -267,7 +269,7 @@ impl EffectHandler<Overlay> for Service {
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
-        if let Message::Answer { request_id, outcome } = &message {
+        if let Message::Response { request_id, outcome } = &message {
             self.calls.spans.end((to, *request_id), |span| match outcome {
                 Ok(report) => self.record_missing(span, &report.missing),
                 Err(reason) => span.fail(format!("{reason:?}")),
@@ -280,7 +282,7 @@ impl EffectHandler<Overlay> for Service {
 }
 
 fn stopping() -> Status {
-    Status::unavailable("this process is stopping; ask another one")
+    Status::unavailable("this process is stopping; try another one")
 }
 
 #[tonic::async_trait]
@@ -289,7 +291,7 @@ impl OverlayNode for Service {
         &self,
         request: tonic::Request<compat::Request>,
     ) -> Result<Response<compat::Response>, Status> {
-        let budget = time_left(request.metadata()).unwrap_or(self.budget);
+        let timeout = time_left(request.metadata()).unwrap_or(self.timeout);
         let compat::Request { payload, hops } = request.into_inner();
         let hops = wire::hops(&hops, &self.topology)?;
         let task = Task {
@@ -298,10 +300,10 @@ impl OverlayNode for Service {
             // Its response has no field for a detour.
             detour: false,
             part: Part::whole(payload.into()),
-            budget,
+            timeout,
             trace: Trace::default(),
         };
-        let report = self.ask(task, hops).await?;
+        let report = self.submit(task, hops).await?;
         let hops = report.visits.iter().map(|visit| self.name(visit.process).to_owned()).collect();
         Ok(Response::new(compat::Response { result: report.text, hops }))
     }
@@ -312,7 +314,7 @@ impl OverlayNode for Service {
     ) -> Result<Response<compat::MetricsResponse>, Status> {
         let view = self.view().await?;
         let number = |value: usize| i32::try_from(value).unwrap_or(i32::MAX);
-        let mean = metrics::mean(view.totals.total, view.totals.answered);
+        let mean = metrics::mean(view.totals.total, view.totals.completed);
         Ok(Response::new(compat::MetricsResponse {
             active_requests: number(view.active),
             max_capacity: number(view.active_limit),
@@ -334,8 +336,8 @@ impl OverlayService for Service {
     ) -> Result<Response<pb::ForwardResponse>, Status> {
         let deadline = time_left(request.metadata());
         let request = request.into_inner();
-        let asked = request.budget_ms.map(|ms| Duration::from_millis(u64::from(ms)));
-        let budget = asked.into_iter().chain(deadline).min().unwrap_or(self.budget);
+        let requested = request.timeout_ms.map(|ms| Duration::from_millis(u64::from(ms)));
+        let timeout = requested.into_iter().chain(deadline).min().unwrap_or(self.timeout);
         let hops = wire::hops(&request.hops, &self.topology)?;
         let operation = wire::operation(request.operation)?;
         let total = request.payload.len() as u64;
@@ -345,10 +347,10 @@ impl OverlayService for Service {
             teams,
             detour: true,
             part: Part::whole(request.payload),
-            budget,
+            timeout,
             trace: Trace::default(),
         };
-        let report = self.ask(task, hops).await?;
+        let report = self.submit(task, hops).await?;
         Ok(Response::new(wire::response(operation, total, report, &self.topology)))
     }
 

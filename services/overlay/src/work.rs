@@ -2,13 +2,13 @@
 
 use blake3::hazmat::{ChainingValue, HasherExt as _, Mode};
 use blake3::hazmat::{left_subtree_len, merge_subtrees_non_root, merge_subtrees_root};
-use overlay_protocol::{Operation, Part, Piece, Product, Range, WordCount};
+use overlay_protocol::{Operation, Part, Range, SubtreeHash, WordCount, WorkResult};
 
 /// Processes a part. The result of [`Operation::Process`] is ignored.
-pub fn work(operation: Operation, part: &Part) -> Product {
+pub fn work(operation: Operation, part: &Part) -> WorkResult {
     match operation {
-        Operation::Process | Operation::WordCount => Product::Count(count(&part.bytes)),
-        Operation::Digest => Product::Pieces(pieces(part)),
+        Operation::Process | Operation::WordCount => WorkResult::Count(count(&part.bytes)),
+        Operation::Digest => WorkResult::Subtrees(hash_subtrees(part)),
     }
 }
 
@@ -37,17 +37,17 @@ pub fn digest_text(bytes: &[u8]) -> String {
 }
 
 /// Returns the largest subtrees of the payload's BLAKE3 tree that are within a part.
-fn pieces(part: &Part) -> Vec<Piece> {
+fn hash_subtrees(part: &Part) -> Vec<SubtreeHash> {
     let range = part.range();
     if range.offset == 0 && range.length == part.total {
-        return vec![Piece { range, value: *blake3::hash(&part.bytes).as_bytes() }];
+        return vec![SubtreeHash { range, value: *blake3::hash(&part.bytes).as_bytes() }];
     }
-    let mut pieces = Vec::new();
-    subtrees(Range { offset: 0, length: part.total }, part, &mut pieces);
-    pieces
+    let mut subtrees = Vec::new();
+    collect_subtrees(Range { offset: 0, length: part.total }, part, &mut subtrees);
+    subtrees
 }
 
-fn subtrees(tree: Range, part: &Part, pieces: &mut Vec<Piece>) {
+fn collect_subtrees(tree: Range, part: &Part, subtrees: &mut Vec<SubtreeHash>) {
     let range = part.range();
     let (start, end) = (tree.offset.max(range.offset), (tree.offset + tree.length));
     if start >= end.min(range.offset + range.length) {
@@ -58,12 +58,12 @@ fn subtrees(tree: Range, part: &Part, pieces: &mut Vec<Piece>) {
         let mut hasher = blake3::Hasher::new();
         hasher.set_input_offset(tree.offset);
         hasher.update(&part.bytes[from..from + tree.length as usize]);
-        pieces.push(Piece { range: tree, value: hasher.finalize_non_root() });
+        subtrees.push(SubtreeHash { range: tree, value: hasher.finalize_non_root() });
         return;
     }
     let (left, right) = halves(tree);
-    subtrees(left, part, pieces);
-    subtrees(right, part, pieces);
+    collect_subtrees(left, part, subtrees);
+    collect_subtrees(right, part, subtrees);
 }
 
 /// Splits a subtree that is longer than a chunk.
@@ -76,28 +76,28 @@ fn halves(tree: Range) -> (Range, Range) {
 }
 
 /// Combines subtrees to the digest of a payload of `total` bytes. Returns `None` if one is missing.
-pub fn digest(total: u64, pieces: &[Piece]) -> Option<[u8; 32]> {
+pub fn digest(total: u64, subtrees: &[SubtreeHash]) -> Option<[u8; 32]> {
     let whole = Range { offset: 0, length: total };
-    if let Some(piece) = pieces.iter().find(|piece| piece.range == whole) {
-        return Some(piece.value);
+    if let Some(subtree) = subtrees.iter().find(|subtree| subtree.range == whole) {
+        return Some(subtree.value);
     }
     if total <= blake3::CHUNK_LEN as u64 {
         return None;
     }
     let (left, right) = halves(whole);
-    let (left, right) = (value(left, pieces)?, value(right, pieces)?);
+    let (left, right) = (value(left, subtrees)?, value(right, subtrees)?);
     Some(*merge_subtrees_root(&left, &right, Mode::Hash).as_bytes())
 }
 
-fn value(tree: Range, pieces: &[Piece]) -> Option<ChainingValue> {
-    if let Some(piece) = pieces.iter().find(|piece| piece.range == tree) {
-        return Some(piece.value);
+fn value(tree: Range, subtrees: &[SubtreeHash]) -> Option<ChainingValue> {
+    if let Some(subtree) = subtrees.iter().find(|subtree| subtree.range == tree) {
+        return Some(subtree.value);
     }
     if tree.length <= blake3::CHUNK_LEN as u64 {
         return None;
     }
     let (left, right) = halves(tree);
-    Some(merge_subtrees_non_root(&value(left, pieces)?, &value(right, pieces)?, Mode::Hash))
+    Some(merge_subtrees_non_root(&value(left, subtrees)?, &value(right, subtrees)?, Mode::Hash))
 }
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
                 let parts = Part::whole(bytes.clone().into()).split(Operation::Digest, weights);
                 let mut found = Vec::new();
                 for part in parts.iter().filter(|part| !part.bytes.is_empty() || length == 0) {
-                    found.extend(pieces(part));
+                    found.extend(hash_subtrees(part));
                 }
                 let digest = digest(u64::from(length), &found);
                 assert_eq!(digest, Some(*blake3::hash(&bytes).as_bytes()), "{length} {weights:?}");
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn digest_is_none_if_a_part_is_missing() {
         let parts = Part::whole(vec![7; 100_000].into()).split(Operation::Digest, &[1, 1]);
-        assert_eq!(digest(100_000, &pieces(&parts[0])), None);
+        assert_eq!(digest(100_000, &hash_subtrees(&parts[0])), None);
         assert_eq!(digest(100_000, &[]), None);
         assert_eq!(digest(10, &[]), None);
     }

@@ -1,5 +1,5 @@
-//! What `ensemble test overlay` does: clients send work to the leader. Each answer has to be right
-//! and complete, or to name the processes that are missing.
+//! The workload of `ensemble test overlay`: clients send work to the leader. Each response must be
+//! correct and complete, or list the missing processes.
 
 mod bugs;
 
@@ -11,7 +11,7 @@ use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
 use crate::TWO_HOSTS;
-use crate::checks::{expected, silent};
+use crate::checks::{expected, unreported};
 use crate::client::{self, Operation, Team};
 use crate::config::Config;
 use crate::work::{count_text, digest_text};
@@ -26,14 +26,14 @@ const OPERATIONS: [(&str, Operation); 3] = [
 const TEAMS: [(&str, Team); 3] =
     [("both", Team::Unspecified), ("green", Team::Green), ("pink", Team::Pink)];
 
-/// The proof of the leader queue.
+/// The fault test of the leader queue.
 pub static WORKLOAD: Workload = Workload {
     system: "overlay",
     about: "Clients send texts to the leader, to be processed, counted or hashed by one team or by \
             both.",
     client: |client| Box::pin(forward(client)),
     finish: None,
-    judge: |history| vec![names_missing(history), is_right(history)],
+    judge: |history| vec![check_missing_reported(history), check_results(history)],
     faults: NemesisConfig {
         role: "overlay",
         kinds: FaultKind::ALL,
@@ -67,17 +67,17 @@ async fn forward(mut client: Client) -> Result<(), Failure> {
             }
         };
         match connected.forward(payload(words).into(), action, workers, deadline).await {
-            Ok(answer) => {
-                let visits: Vec<_> = answer.visits.iter().map(|visit| &visit.process).collect();
-                let missing: Vec<_> = answer.missing.iter().map(|it| &it.process).collect();
-                let detours: Vec<_> = answer.detours.iter().map(|it| &it.through).collect();
+            Ok(response) => {
+                let visits: Vec<_> = response.visits.iter().map(|visit| &visit.process).collect();
+                let missing: Vec<_> = response.missing.iter().map(|it| &it.process).collect();
+                let detours: Vec<_> = response.detours.iter().map(|it| &it.through).collect();
                 call.answered(json!({
-                    "result": answer.result, "complete": answer.complete, "visits": visits,
+                    "result": response.result, "complete": response.complete, "visits": visits,
                     "missing": missing, "detours": detours,
                 }));
                 connection = Some(connected);
             }
-            Err(refusal) => call.unknown(refusal),
+            Err(error) => call.unknown(error),
         }
     }
     Ok(())
@@ -90,32 +90,32 @@ fn payload(words: u64) -> String {
 }
 
 /// Every process of the wanted teams took part, is named as missing, or is behind a missing one.
-fn names_missing(history: &History) -> CheckResult {
+fn check_missing_reported(history: &History) -> CheckResult {
     let processes = Config::parse(TWO_HOSTS).expect("it is valid").processes;
-    let title = "An answer is complete, or names who is missing";
-    history.check_responses("overlay/names-missing", title, |input, answer| {
+    let title = "A response is complete, or lists the missing processes";
+    history.check_responses("overlay/missing-reported", title, |input, response| {
         let names = |field: &str| -> BTreeSet<_> {
-            answer[field].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+            response[field].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
         };
         let (visits, missing, detours) = (names("visits"), names("missing"), names("detours"));
-        // A part of a short text may be empty, and is given to nobody.
-        let Some(root) = answer["visits"][0].as_str().filter(|_| input["operation"] == "process")
+        // A part of a short text may be empty, and then no process receives it.
+        let Some(root) = response["visits"][0].as_str().filter(|_| input["operation"] == "process")
         else {
             return Ok(());
         };
         let team = input["team"].as_str().unwrap_or_default();
         let expected = expected(&processes, root, team);
-        if let Some(process) = silent(&expected, &visits, &missing) {
+        if let Some(process) = unreported(&expected, &visits, &missing) {
             return Err(format!("{process} did not take part, and is not named as missing"));
         }
         let is_expected = |name: &&str| {
             *name == root || detours.contains(*name) || expected.iter().any(|(it, _)| it == name)
         };
-        if let Some(stranger) = visits.iter().find(|name| !is_expected(name)) {
-            return Err(format!("{stranger} took part, and was not asked to"));
+        if let Some(unexpected) = visits.iter().find(|name| !is_expected(name)) {
+            return Err(format!("{unexpected} took part, but should not have"));
         }
         // The leader only forwards.
-        let done = answer["result"].as_str().unwrap_or_default().split(['|', ';']);
+        let done = response["result"].as_str().unwrap_or_default().split(['|', ';']);
         let done: BTreeSet<_> = done.filter_map(|part| part.strip_suffix("-processed")).collect();
         match visits.iter().find(|name| !done.contains(*name) && **name != "A") {
             Some(process) => Err(format!("{process} took part, and its result is missing")),
@@ -124,22 +124,22 @@ fn names_missing(history: &History) -> CheckResult {
     })
 }
 
-fn is_right(history: &History) -> CheckResult {
+fn check_results(history: &History) -> CheckResult {
     let results = |words| (words, payload(words).into_bytes());
     let results =
         WORDS.map(results).map(|(words, text)| (words, count_text(&text), digest_text(&text)));
-    let title = "A complete count or digest is right";
-    history.check_responses("overlay/right-result", title, |input, answer| {
+    let title = "A complete count or digest is correct";
+    history.check_responses("overlay/correct-result", title, |input, response| {
         let result = results.iter().find(|(words, ..)| input["words"] == *words);
-        let result = result.filter(|_| answer["complete"] == true);
+        let result = result.filter(|_| response["complete"] == true);
         let expected = match (input["operation"].as_str(), result) {
             (Some("word-count"), Some((_, count, _))) => count,
             (Some("digest"), Some((.., digest))) => digest,
             (_, _) => return Ok(()),
         };
-        match answer["result"] == **expected {
+        match response["result"] == **expected {
             true => Ok(()),
-            false => Err(format!("{} instead of {expected}", answer["result"])),
+            false => Err(format!("{} instead of {expected}", response["result"])),
         }
     })
 }

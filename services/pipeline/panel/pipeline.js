@@ -1,5 +1,5 @@
 // Draws the pipeline: numbers leave the source, the active master hands them to workers, and their
-// squares go to the registry. When another master takes over, the crown moves.
+// squares go to the registry. The heading shows the epoch and the active master.
 
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights, edge } from "/page/flights.js";
@@ -20,48 +20,48 @@ export class Drawing {
   constructor(app) {
     this.flights = new Flights();
     this.links = new Links();
-    this.tokens = svg("g");
+    this.glyphs = svg("g");
     this.epoch = svg("text.big", { "text-anchor": "middle" });
     this.active = svg("text.big-under", { "text-anchor": "middle" });
     this.picture = svg(
       "svg.picture#pipeline-picture",
-      { role: "group", "aria-label": "The pipeline's processes: arrow keys walk among them" },
+      { role: "group", "aria-label": "The pipeline's processes: arrow keys move between them" },
       this.links.layer,
       this.epoch,
       this.active,
       this.flights.layer,
-      this.tokens,
+      this.glyphs,
     );
     this.frame = element("div.frame", this.picture);
     this.last = element("p.numbers#pipeline-last");
     this.element = element("div.stack", this.frame, legend(), this.last);
     this.keyed = new Keyed(
-      this.tokens,
+      this.glyphs,
       (_key, node) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: unit() * 1.8,
           detail: true,
         }),
-      (token, node) => {
-        token.place(this.places.get(node.key));
-        token.update(node, app.now, app.chosen === node.key, describe(node));
+      (glyph, node) => {
+        glyph.place(this.positions.get(node.key));
+        glyph.update(node, app.now, app.chosen === node.key, describe(node));
       },
       leave,
     );
     walk(this.picture, () => [...this.keyed.elements.values()]);
-    /** The index of the last result that each master has shown. */
-    this.shown = new Map();
+    /** The index of the last result that was drawn for each master. */
+    this.lastIndex = new Map();
   }
 
   update(app, jumped) {
     const nodes = nodesOf(app.state, "pipeline");
     const width = widthOf(this.frame);
     if (nodes.length === 0 || width === 0) return;
-    this.lay(nodes, width, unit());
+    this.layOut(nodes, width, unit());
     if (this.drawn !== app.state.nodes || this.chosen !== app.chosen) {
       Object.assign(this, { drawn: app.state.nodes, chosen: app.chosen });
       const own = [...links(app.state)].filter(([, [one]]) => one.system === "pipeline");
-      this.links.show(new Map(own), this.places, app.chosen);
+      this.links.show(new Map(own), this.positions, app.chosen);
     }
     this.keyed.show(nodes.map((each) => [each.key, each]));
     enter(this.keyed.elements.values());
@@ -73,18 +73,18 @@ export class Drawing {
     );
     if (jumped) {
       this.flights.clear();
-      this.shown.clear();
+      this.lastIndex.clear();
     }
     for (const node of nodes) if (roleOf(node) === "master") this.show(node, nodes);
   }
 
   /** Places the processes: a column for each role, and the registry below. */
-  lay(nodes, width, size) {
+  layOut(nodes, width, size) {
     const key = `${width} ${size} ${nodes.map((each) => each.key).join()}`;
-    if (key === this.laid) return;
-    this.laid = key;
+    if (key === this.layoutKey) return;
+    this.layoutKey = key;
     if (this.size !== size) this.keyed.reset();
-    Object.assign(this, { size, drawn: null, places: new Map() });
+    Object.assign(this, { size, drawn: null, positions: new Map() });
     const columns = Object.entries(COLUMNS).map(([role, at]) => [
       at * width,
       nodes.filter((each) => roleOf(each) === role),
@@ -95,12 +95,13 @@ export class Drawing {
     for (const [x, column] of columns) {
       column.forEach((node, at) => {
         const y = top + (at + (rows - column.length) / 2) * row;
-        this.places.set(node.key, { x, y });
+        this.positions.set(node.key, { x, y });
       });
     }
     const middle = COLUMNS.master * width;
     for (const node of nodes) {
-      if (!this.places.has(node.key)) this.places.set(node.key, { x: middle, y: top + rows * row });
+      if (!this.positions.has(node.key))
+        this.positions.set(node.key, { x: middle, y: top + rows * row });
     }
     const height = top + rows * row + size * 5;
     set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
@@ -112,8 +113,8 @@ export class Drawing {
   show(master, nodes) {
     const result = record(record(master.view).last);
     const index = number(result.index);
-    const before = this.shown.get(master.key);
-    this.shown.set(master.key, index);
+    const before = this.lastIndex.get(master.key);
+    this.lastIndex.set(master.key, index);
     if (index === 0 || before === index) return;
     const [value, square] = [text(result.number), text(result.square)];
     setText(
@@ -121,10 +122,10 @@ export class Drawing {
       `Result ${count(index)}: ${cut(value, 20)}² = ${cut(square, 40)}, computed by ` +
         `${cut(text(result.worker), 20)}, reported by ${cut(text(result.master), 20)}`,
     );
-    // What was there when the page was opened is no news.
+    // A result from before the page was opened is not animated.
     if (before === undefined) return;
-    const find = (fits) => this.places.get(nodes.find(fits)?.key);
-    const at = this.places.get(master.key);
+    const find = (matches) => this.positions.get(nodes.find(matches)?.key);
+    const at = this.positions.get(master.key);
     const source = find((each) => roleOf(each) === "source");
     const worker = find((each) => each.name === text(result.worker));
     const registry = find((each) => roleOf(each) === "registry");
@@ -136,8 +137,8 @@ export class Drawing {
 
   fly(step, a, b, kind, label) {
     if (!a || !b) return;
-    const rim = this.size * 1.8;
-    const [from, to] = [edge(a, b, rim), edge(b, a, rim)];
+    const radius = this.size * 1.8;
+    const [from, to] = [edge(a, b, radius), edge(b, a, radius)];
     const after = step * STEP_MS;
     this.flights.launch({ from, to, kind, label: cut(label, 9), after, lasts: STEP_MS });
   }

@@ -1,4 +1,4 @@
-//! The guarantees of the pipeline, checked on what its processes show.
+//! The guarantees of the pipeline, checked on the views of its processes.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(crate) fn all() -> Box<dyn Checks> {
         ("pipeline/squares", "Every result is the square of its number", is_square),
         (
             "pipeline/outcomes",
-            "A master loses no number while it lives: each has one result, reported or rejected",
+            "A running master loses no number: each has one result, reported or rejected",
             has_outcomes,
         ),
     ]);
@@ -31,9 +31,9 @@ fn is_square(view: &Value) -> Option<Result<(), String>> {
 fn has_outcomes(view: &Value) -> Option<Result<(), String>> {
     let received = field(view, "received")?;
     let outcomes = field(view, "reported")? + field(view, "rejected")?;
-    // It may have one in hand.
-    let holds = (outcomes..=outcomes + 1).contains(&received);
-    Some(if holds { Ok(()) } else { Err(format!("{received} numbers, {outcomes} results")) })
+    // One number may be in progress.
+    let passed = (outcomes..=outcomes + 1).contains(&received);
+    Some(if passed { Ok(()) } else { Err(format!("{received} numbers, {outcomes} results")) })
 }
 
 #[derive(Debug)]
@@ -51,8 +51,9 @@ impl Checks for Pipeline {
         let Some(view) = node.view.filter(|view| view["role"] == "active") else { return };
         let Some(epoch) = field(view, "epoch") else { return };
         let other = self.masters.iter().find(|(_, other)| **other == epoch);
-        let both = other.map(|(other, _)| format!("{} and {other} in epoch {epoch}", node.key));
-        self.epochs.judge(time.at, both);
+        let violation =
+            other.map(|(other, _)| format!("{} and {other} in epoch {epoch}", node.key));
+        self.epochs.judge(time.at, violation);
         self.masters.insert(node.key.to_owned(), epoch);
     }
 
@@ -84,7 +85,7 @@ mod tests {
         assert!(is_square(&last("145")).is_some_and(|result| result.is_err()));
         assert_eq!(is_square(&json!({ "last": null })), None);
         let master = |received| json!({ "received": received, "reported": 3, "rejected": 1 });
-        let holds = [3, 4, 5, 6].map(|it| has_outcomes(&master(it)).is_some_and(|it| it.is_ok()));
-        assert_eq!(holds, [false, true, true, false]);
+        let passed = [3, 4, 5, 6].map(|it| has_outcomes(&master(it)).is_some_and(|it| it.is_ok()));
+        assert_eq!(passed, [false, true, true, false]);
     }
 }

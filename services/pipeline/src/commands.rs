@@ -16,7 +16,7 @@ use crate::{Member, PANEL, State, master, tls};
 /// The commands of the pipeline.
 pub static COMMANDS: Commands = Commands::of::<Pipeline>();
 
-/// Receive numbers, have them squared, and watch who is there
+/// Receive numbers, square them, and list the members
 #[derive(Debug, Parser)]
 #[command(
     name = "pipeline",
@@ -32,19 +32,19 @@ enum Pipeline {
         /// Encrypt the connection, and check the certificate of the source
         #[arg(long)]
         tls: bool,
-        /// Trust exactly this certificate, such as the tutorial's server.crt
+        /// Trust exactly this certificate, such as the server.crt of a legacy server
         #[arg(long, value_name = "FILE", requires = "tls")]
         trust: Option<File>,
-        /// Receive from this process, such as the tutorial's; the same as --endpoints
+        /// Receive from this process, such as a legacy server; the same as --endpoints
         #[arg(long, value_name = "HOST:PORT")]
         at: Option<String>,
     },
-    /// Have a worker square a number
+    /// Send a number to a worker, and show its square
     Assign {
         /// A whole number of any size
         #[arg(allow_negative_numbers = true)]
         number: BigInt,
-        /// Assign it to this process, such as the tutorial's; the same as --endpoints
+        /// Assign it to this process, such as a legacy server; the same as --endpoints
         #[arg(long, value_name = "HOST:PORT")]
         at: Option<String>,
     },
@@ -52,7 +52,7 @@ enum Pipeline {
     Members,
     /// List the last results
     Results {
-        /// Go on with new ones
+        /// Keep showing new results
         #[arg(long, short)]
         follow: bool,
     },
@@ -121,7 +121,7 @@ fn has_endpoints(session: &Session) -> bool {
     session.nodes("pipeline").iter().any(|node| node.id == node.address)
 }
 
-/// The address at which a process of this role speaks the tutorial's protocol.
+/// The address at which a process of this role serves the compat protocol (`docs/origin.md`).
 async fn address(
     session: &Session,
     at: Option<String>,
@@ -164,7 +164,7 @@ async fn receive_by_tls(
     Ok(number.flatten().with_context(|| address.to_owned())?)
 }
 
-/// Shows results as they are reported. A registry that restarts is waited for.
+/// Shows results as they are reported. Reconnects if the registry restarts.
 async fn follow(registry: &Client, session: &Session) -> Result<(), Failure> {
     let mut last = 0;
     loop {

@@ -1,8 +1,9 @@
 //! Part 6, fault tolerance: one master is active, and another one takes over when it fails.
 //!
-//! The registry cannot know whether a silent master has crashed or is only slow. So each takeover
-//! begins a new epoch, and results of an older epoch are rejected: of two masters that believe that
-//! they are active, only one can report. This file does no I/O.
+//! The registry cannot know whether a master without heartbeats has crashed or is only slow. So
+//! each takeover begins a new epoch, and results of an older epoch are rejected: of two masters
+//! that believe that they are active, only one can report. The epoch is a fencing token. This file
+//! does no I/O.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Display};
@@ -16,7 +17,7 @@ const RESULTS_LIMIT: usize = 100;
 /// A result: a number and its square.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Square {
-    /// Counts all results, from 1.
+    /// Its position among all results, from 1.
     pub index: u64,
     /// The number, in decimal digits.
     pub number: String,
@@ -37,40 +38,51 @@ impl Display for Square {
     }
 }
 
-/// Which master is active, and what was reported.
+/// One registration of a master.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct MasterId {
+    id: String,
+    registration: u64,
+}
+
+/// The active master, its epoch, and the reported results.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Failover {
-    /// Counts takeovers.
+    /// Increases with each takeover.
     pub(crate) epoch: u64,
-    /// Id and registration of the active master.
-    active: (String, u64),
+    /// The active master. Its id is empty before the first election.
+    active: MasterId,
     /// The last results.
     pub(crate) results: VecDeque<Square>,
 }
 
 impl Failover {
-    /// Names another active master if the present one has failed: the next one by id. Returns its
+    /// Elects another active master if the current one has failed: the next one by id. Returns its
     /// id.
     pub(crate) fn elect(&mut self, members: &Members) -> Option<&str> {
-        let active = (self.active.0.as_str(), self.active.1);
+        let active = (self.active.id.as_str(), self.active.registration);
         if members.masters().any(|master| master == active) {
             return None;
         }
-        let next = members.masters().find(|(id, _)| *id > active.0);
+        let next = members.masters().find(|(id, _)| *id > self.active.id.as_str());
         let (id, registration) = next.or_else(|| members.masters().next())?;
-        self.active = (id.to_owned(), registration);
+        self.active = MasterId { id: id.to_owned(), registration };
         self.epoch += 1;
-        Some(&self.active.0)
+        Some(&self.active.id)
     }
 
     /// The current epoch if this process is the active master, otherwise 0.
     pub(crate) fn epoch_of(&self, id: &str, registration: u64) -> u64 {
-        if self.active.0 == id && self.active.1 == registration { self.epoch } else { 0 }
+        if self.active.id == id && self.active.registration == registration {
+            self.epoch
+        } else {
+            0
+        }
     }
 
-    /// The id of the active master, or an empty text if there was none yet.
+    /// The id of the active master, or an empty string if there was none yet.
     pub(crate) fn active(&self) -> &str {
-        &self.active.0
+        &self.active.id
     }
 
     /// The index of the last result.
@@ -78,7 +90,7 @@ impl Failover {
         self.results.back().map_or(0, |square| square.index)
     }
 
-    /// Adds the next result. The last one may arrive again, if the master missed the answer.
+    /// Adds the next result. The last one may arrive again, if the response to the master was lost.
     ///
     /// # Errors
     ///
@@ -125,7 +137,7 @@ mod tests {
         let first = register(&mut members, "a", now);
         assert_eq!(failover.elect(&members), Some("a"));
         let second = register(&mut members, "b", now);
-        assert_eq!(failover.elect(&members), None, "the active one lives");
+        assert_eq!(failover.elect(&members), None, "the active one is alive");
         assert_eq!((failover.epoch_of("a", first), failover.epoch_of("b", second)), (1, 0));
 
         let later = now + Duration::from_secs(3);
@@ -148,11 +160,11 @@ mod tests {
         let mut failover = Failover { epoch: 2, ..Failover::default() };
         let square = |index, epoch| Square { index, epoch, ..Square::default() };
         assert_eq!(failover.report(square(1, 2)), Ok(()));
-        assert_eq!(failover.report(square(1, 2)), Ok(()), "the answer was lost");
+        assert_eq!(failover.report(square(1, 2)), Ok(()), "the response was lost");
         let other = Square { number: "7".into(), ..square(1, 2) };
         assert!(failover.report(other).is_err(), "it would be lost");
-        let stranger = Square { master: "stranger".into(), ..square(2, 2) };
-        assert!(failover.report(stranger).is_err());
+        let unknown = Square { master: "unknown".into(), ..square(2, 2) };
+        assert!(failover.report(unknown).is_err());
         assert!(failover.report(square(3, 2)).is_err(), "2 is missing");
         assert!(failover.report(square(2, 1)).is_err(), "the epoch is over");
         assert_eq!(failover.results, [square(1, 2)]);

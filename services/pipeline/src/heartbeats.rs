@@ -12,10 +12,10 @@ use tracing::warn;
 use crate::Member;
 use crate::client::{Client, Registration};
 
-/// As in the tutorial.
-const LONGEST_INTERVAL: Duration = Duration::from_secs(3);
+/// The heartbeat interval of the course document (`docs/origin.md`).
+const MAX_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a process that stops waits for the registry.
-const LAST_DEADLINE: Duration = Duration::from_millis(500);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Registers a process, if there is a registry, and sends heartbeats until its work has ended.
 /// `epoch` becomes the current epoch while the process is the active master, and is 0 otherwise.
@@ -37,8 +37,8 @@ pub(crate) async fn send_during<A>(
     // Heartbeats would fill the list of traces.
     let result = Span::quiet().scope(work).await;
     if let Some(Registration { number, .. }) = registration {
-        // Without an answer, such as when the registry stops too, it notices the silence.
-        let _ = timeout(LAST_DEADLINE, registry.deregister(&member.id, number)).await;
+        // If this fails, for example because the registry stops too, the registration expires.
+        let _ = timeout(DEREGISTER_TIMEOUT, registry.deregister(&member.id, number)).await;
     }
     result
 }
@@ -50,14 +50,14 @@ async fn send(
     epoch: watch::Sender<u64>,
 ) -> Infallible {
     let interval = Duration::from_millis(member.ttl_ms.into()) / 3;
-    let mut interval = tokio::time::interval(interval.min(LONGEST_INTERVAL));
+    let mut interval = tokio::time::interval(interval.min(MAX_INTERVAL));
     loop {
         interval.tick().await;
-        let answer = match registration {
+        let response = match registration {
             None => registry.register(member).await,
             Some(Registration { number, .. }) => registry.renew(&member.id, *number).await,
         };
-        match answer {
+        match response {
             Ok(renewed) => {
                 *registration = Some(renewed);
                 epoch.send_replace(renewed.epoch);

@@ -1,10 +1,11 @@
-//! The pipeline: the six parts of a tutorial on distributed systems, in one picture.
+//! The pipeline: the six parts of the course document (`docs/origin.md`), a first tutorial on
+//! distributed systems, as one system.
 //!
-//! A source sends random numbers, masters hand them to workers, and workers answer with squares. A
-//! registry knows which processes are alive, and names the one master that is active.
+//! A source sends random numbers, masters hand them to workers, and workers return their squares. A
+//! registry tracks which processes are alive, and elects one active master.
 //!
 //! `README.md` lists the six parts and their files. `wire.rs` translates between our types and the
-//! gRPC messages, and `registry.rs` keeps what the registry knows on disk.
+//! gRPC messages, and `registry.rs` keeps the state of the registry on disk.
 
 mod checks;
 pub mod client;
@@ -22,6 +23,8 @@ mod wire;
 mod worker;
 mod workload;
 
+use std::time::Duration;
+
 use command::Panel;
 
 pub use self::commands::COMMANDS;
@@ -29,6 +32,9 @@ pub use self::failover::Square;
 pub use self::members::{Member, State};
 pub use self::role::{MASTER, REGISTRY, ROLES, SOURCE, WORKER};
 pub use self::workload::WORKLOAD;
+
+/// How long a client or a server may take for one message.
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The page in the console.
 pub static PANEL: Panel = Panel {

@@ -1,5 +1,5 @@
 //! Part 3, the master: it takes a number from the source, assigns it to a worker, and reports the
-//! result. It has one number at a time, so its death loses at most one.
+//! result. It has one number at a time, so a crash loses at most one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,47 +17,47 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::client::Client;
-use crate::source::{DEADLINE, read_number, receive};
-use crate::{Member, Square, State};
+use crate::source::{read_number, receive};
+use crate::{IO_TIMEOUT, Member, Square, State};
 
 /// How long a worker may take before the next one gets the number.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
-/// The pause after all workers have failed to answer.
-const BACKOFF: Duration = Duration::from_millis(200);
+pub(crate) const WORKER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The delay before a retry, after all workers have failed to respond.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Assigns a number to the worker at this address, and returns the square.
 ///
-/// The answer ends when the connection closes, so a worker that dies can leave half a square. The
-/// remainders of a division by a prime reveal that, as in casting out nines.
+/// The response ends when the connection closes, so a worker that crashes can leave a truncated
+/// square. A checksum modulo a prime detects that.
 pub(crate) async fn assign(
     address: &str,
     number: &BigInt,
     deadline: Duration,
 ) -> anyhow::Result<BigInt> {
     const PRIME: u64 = (1 << 61) - 1;
-    let square = ask(address, number, deadline).await?;
+    let square = request_square(address, number, deadline).await?;
     let is_square = (number % PRIME).pow(2) % PRIME == &square % PRIME;
     ensure!(
         is_square,
-        "the answer {:.40} is not the square; is this a worker?",
+        "the response {:.40} is not the square; is this a worker?",
         square.to_string()
     );
     Ok(square)
 }
 
-/// Sends a number to a worker, and returns its answer unchecked.
-pub(crate) async fn ask(
+/// Sends a number to a worker, and returns its response unchecked.
+pub(crate) async fn request_square(
     address: &str,
     number: &BigInt,
     deadline: Duration,
 ) -> anyhow::Result<BigInt> {
-    let asking = async {
+    let exchange = async {
         let (mut stream, task) = (TcpStream::connect(address).await?, format!("{number}\n"));
         stream.write_all(task.as_bytes()).await?;
         // The margin is for an error message.
         read_number(stream, 2 * task.len() + 1024).await
     };
-    timeout(deadline, asking).await.context("no answer in time")?
+    timeout(deadline, exchange).await.context("no response in time")?
 }
 
 /// A master, active or not.
@@ -66,15 +66,15 @@ pub(crate) struct Master {
     registry: Client,
     /// The last list of members.
     members: Vec<Member>,
-    /// Counts assignments, so that the workers take turns.
-    turn: usize,
+    /// Counts assignments, for round-robin selection of workers.
+    rotation: usize,
     pub(crate) view: watch::Sender<View>,
     events: Events,
     traffic: Traffic,
     telemetry: Arc<Telemetry>,
 }
 
-/// What observers see.
+/// The state that observers see.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct View {
     /// `active` or `standby`.
@@ -96,7 +96,7 @@ impl Master {
             id: id.to_owned(),
             registry,
             members: Vec::new(),
-            turn: 0,
+            rotation: 0,
             view: watch::Sender::default(),
             events: chassis.events.clone(),
             traffic: chassis.traffic.clone(),
@@ -104,15 +104,15 @@ impl Master {
         }
     }
 
-    /// Works on one number after another while this is the active master. `named` is then the
-    /// epoch, and otherwise 0. Ends after shutdown, with no number in hand.
+    /// Works on one number after another while this is the active master. `granted_epoch` is then
+    /// the current epoch, and otherwise 0. Returns after shutdown, with no number in progress.
     pub(crate) async fn work(
         mut self,
-        named: watch::Receiver<u64>,
-        pause: Duration,
+        granted_epoch: watch::Receiver<u64>,
+        period: Duration,
         mut shutdown: Shutdown,
     ) -> anyhow::Result<()> {
-        let mut ticks = interval(pause);
+        let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut epoch, mut last, mut is_active) = (0, 0, false);
         loop {
@@ -121,21 +121,22 @@ impl Master {
                 () = shutdown.requested() => return Ok(()),
                 _ = ticks.tick() => (),
             }
-            let now = *named.borrow();
-            // After a rejected result, the registry says whether this master is still active.
-            if now != epoch || (now > 0 && !is_active) {
+            let granted = *granted_epoch.borrow();
+            // After a rejected result, the list of members shows whether this master is still
+            // active.
+            if granted != epoch || (granted > 0 && !is_active) {
                 let Ok(members) = self.registry.members().await else { continue };
-                let is_named = members.iter().any(|it| it.id == self.id && it.epoch == now);
+                let is_elected = members.iter().any(|it| it.id == self.id && it.epoch == granted);
                 // No master of an earlier epoch can add a result any more.
                 let Ok(results) = self.registry.results().await else { continue };
                 last = results.last().map_or(0, |square| square.index);
-                (epoch, is_active) = (now, now > 0 && is_named);
+                (epoch, is_active) = (granted, granted > 0 && is_elected);
                 if is_active {
-                    self.events.tell(&format!("goes on after result {last}, in epoch {epoch}"));
+                    self.events.tell(&format!("resumes after result {last}, in epoch {epoch}"));
                 }
             }
             if is_active && let Some(number) = self.receive().await {
-                is_active = self.finish(number, epoch, last + 1).await;
+                is_active = self.process(number, epoch, last + 1).await;
                 last += 1;
             }
             let role = if is_active { "active" } else { "standby" };
@@ -146,7 +147,7 @@ impl Master {
     /// Takes a number from the first source that sends one.
     async fn receive(&mut self) -> Option<BigInt> {
         for source in self.find("source").await {
-            match receive(&source.address, DEADLINE).await {
+            match receive(&source.address, IO_TIMEOUT).await {
                 Ok(number) => {
                     self.traffic.to(&source.id).count();
                     self.view.send_modify(|view| view.received += 1);
@@ -160,7 +161,7 @@ impl Master {
 
     /// Gets the square of a number from a worker and reports it. Returns false if the registry
     /// rejects it, because another master is active.
-    async fn finish(&mut self, number: BigInt, epoch: u64, index: u64) -> bool {
+    async fn process(&mut self, number: BigInt, epoch: u64, index: u64) -> bool {
         let span = self.telemetry.root(format!("square {number}"));
         let (worker, square) = span.scope(self.square(&number)).await;
         let (number, square, master) = (number.to_string(), square.to_string(), self.id.clone());
@@ -169,7 +170,9 @@ impl Master {
             self.traffic.to("registry").count();
             match span.scope(self.registry.report(&result)).await {
                 Ok(()) => break,
-                Err(CallError::Unreachable(reason)) => warn!(reason, "the result must wait"),
+                Err(CallError::Unreachable(reason)) => {
+                    warn!(reason, "cannot report the result; retrying")
+                }
                 Err(CallError::Rejected(status)) => {
                     let reason = status.message();
                     self.events.tell(&format!("{}² is rejected: {reason}", result.number));
@@ -184,32 +187,32 @@ impl Master {
         true
     }
 
-    /// Assigns a number to one worker after another until one answers. A worker that does not is
-    /// asked again for later numbers: only the registry decides who has failed.
+    /// Assigns a number to one worker after another until one responds. A worker that times out
+    /// still gets later numbers, because only the registry decides which processes have failed.
     async fn square(&mut self, number: &BigInt) -> (String, BigInt) {
         loop {
             for worker in self.find("worker").await {
-                self.turn += 1;
+                self.rotation += 1;
                 self.traffic.to(&worker.id).count();
-                match assign(&worker.address, number, PATIENCE).await {
+                match assign(&worker.address, number, WORKER_TIMEOUT).await {
                     Ok(square) => return (worker.id, square),
                     Err(error) => warn!(worker.id, %error, "the next worker gets the number"),
                 }
             }
-            sleep(BACKOFF).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    /// The members of a role that have not failed. Each is the first in its turn.
+    /// The members of a role that have not failed. The list is rotated for round-robin selection.
     async fn find(&mut self, role: &str) -> Vec<Member> {
-        // While the registry does not answer, the last list is good enough.
+        // While the registry does not respond, the last list is good enough.
         if let Ok(members) = self.registry.members().await {
             self.members = members;
         }
-        let fits = |member: &&Member| member.role == role && member.state != State::Failed;
-        let mut found = self.members.iter().filter(fits).cloned().collect::<Vec<_>>();
-        let turn = self.turn % found.len().max(1);
-        found.rotate_left(turn);
+        let matches = |member: &&Member| member.role == role && member.state != State::Failed;
+        let mut found = self.members.iter().filter(matches).cloned().collect::<Vec<_>>();
+        let rotation = self.rotation % found.len().max(1);
+        found.rotate_left(rotation);
         found
     }
 }

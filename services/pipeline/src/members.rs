@@ -1,7 +1,8 @@
 //! Part 5, discovery and membership: which processes there are, and which of them have failed.
 //!
-//! As in the tutorial, a process that is silent for too long has failed. Here it says itself how
-//! long that is. This file does no I/O, and callers pass the time.
+//! As in the course document (`docs/origin.md`), a process counts as failed if its heartbeats stop.
+//! Here each process chooses its own timeout, its time to live (TTL). This file does no I/O, and
+//! callers pass the time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,40 +11,40 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 const MEMBERS_LIMIT: usize = 1000;
-/// The tutorial's nodes send a heartbeat every 3 s, and have failed after 10 s.
-const TUTORIAL_TTL_MS: u32 = 10_000;
+/// Legacy nodes send a heartbeat every 3 s, and count as failed after 10 s.
+const LEGACY_TTL_MS: u32 = 10_000;
 /// Failed members are shown for this long.
-const FORGET_AFTER: Duration = Duration::from_secs(60);
+const REMOVE_FAILED_AFTER: Duration = Duration::from_secs(60);
 
 /// A registered process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// Its unique name.
     pub id: String,
-    /// What it does, such as `worker`.
+    /// Its role, such as `worker`.
     pub role: String,
     /// Where it serves others, as `host:port`.
     pub address: String,
-    /// What else others must know.
+    /// Metadata for other members, such as a certificate.
     pub labels: BTreeMap<String, String>,
-    /// The silence after which it has failed, in milliseconds.
+    /// The time without heartbeats after which it counts as failed, in milliseconds.
     pub ttl_ms: u32,
-    /// Whether it has sent heartbeats.
+    /// Its state, according to the failure detector.
     pub state: State,
     /// The current epoch if this is the active master, otherwise 0.
     pub epoch: u64,
 }
 
-/// Whether a member has sent heartbeats.
+/// The state of a member, according to the failure detector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// Lately.
+    /// It has sent a heartbeat recently.
     #[default]
     Alive,
-    /// Not for half of its time to live.
+    /// It has sent no heartbeat for half of its time to live.
     Suspect,
-    /// Not for its time to live.
+    /// It has sent no heartbeat for its time to live.
     Failed,
 }
 
@@ -68,22 +69,23 @@ struct Entry {
     member: Member,
     /// A process that was replaced by another one with its id cannot renew.
     registration: u64,
-    /// The last heartbeat. After a restart of the registry every member has its time again.
+    /// The last heartbeat. After a restart of the registry every member gets its full TTL again.
     #[serde(skip, default = "Instant::now")]
-    heard: Instant,
+    last_heartbeat: Instant,
 }
 
 impl Members {
     /// Adds a process that has started. Returns the number of its registration.
     ///
     /// It replaces a member with its id only if that one has missed a heartbeat, or has the same
-    /// address, where only one process can listen. So a newcomer cannot displace a live master.
+    /// address, where only one process can listen. So a new process cannot displace a live master.
     pub(crate) fn register(&mut self, member: Member, now: Instant) -> Result<u64, RegisterError> {
         match self.entries.get(&member.id) {
             None if self.entries.len() >= MEMBERS_LIMIT => return Err(RegisterError::Full),
             None => (),
-            Some(Entry { member: holder, heard, .. }) => {
-                let is_alive = now < *heard + Duration::from_millis(holder.ttl_ms.into()) / 2;
+            Some(Entry { member: holder, last_heartbeat, .. }) => {
+                let is_alive =
+                    now < *last_heartbeat + Duration::from_millis(holder.ttl_ms.into()) / 2;
                 let has_restarted = !holder.address.is_empty() && holder.address == member.address;
                 if is_alive && !has_restarted {
                     return Err(RegisterError::IdInUse);
@@ -92,21 +94,21 @@ impl Members {
         }
         self.registrations += 1;
         let registration = self.registrations;
-        self.entries.insert(member.id.clone(), Entry { member, registration, heard: now });
+        self.entries.insert(member.id.clone(), Entry { member, registration, last_heartbeat: now });
         Ok(registration)
     }
 
-    /// Notes a heartbeat. Returns false if the process must register again.
+    /// Records a heartbeat. Returns false if the process must register again.
     pub(crate) fn renew(&mut self, id: &str, registration: u64, now: Instant) -> bool {
         let entry = self.entries.get_mut(id).filter(|entry| entry.registration == registration);
-        entry.map(|entry| entry.heard = now).is_some()
+        entry.map(|entry| entry.last_heartbeat = now).is_some()
     }
 
-    /// Notes a heartbeat of one of the tutorial's nodes, which have no name but their address.
-    pub(crate) fn hear(&mut self, address: IpAddr, now: Instant) -> bool {
+    /// Records a heartbeat of a legacy node, which is identified by its address.
+    pub(crate) fn record_legacy_heartbeat(&mut self, address: IpAddr, now: Instant) -> bool {
         let id = address.to_string();
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.heard = now;
+            entry.last_heartbeat = now;
             return true;
         }
         // These nodes must leave room for masters and workers.
@@ -114,7 +116,7 @@ impl Members {
             return false;
         }
         let (role, address) = ("node".to_owned(), id.clone());
-        let member = Member { id, role, address, ttl_ms: TUTORIAL_TTL_MS, ..Member::default() };
+        let member = Member { id, role, address, ttl_ms: LEGACY_TTL_MS, ..Member::default() };
         self.register(member, now).is_ok()
     }
 
@@ -123,22 +125,23 @@ impl Members {
         self.entries.retain(|it, entry| it != id || entry.registration != registration);
     }
 
-    /// Finds out who has been silent for too long. Returns the members whose state has changed.
+    /// Updates the state of each member from its last heartbeat. Returns the members whose state
+    /// has changed.
     pub(crate) fn detect_failures(&mut self, now: Instant) -> Vec<Member> {
         let mut changed = Vec::new();
-        self.entries.retain(|_, Entry { member, heard, .. }| {
-            let silence = now.saturating_duration_since(*heard);
+        self.entries.retain(|_, Entry { member, last_heartbeat, .. }| {
+            let elapsed = now.saturating_duration_since(*last_heartbeat);
             let ttl = Duration::from_millis(member.ttl_ms.into());
-            let state = match silence {
-                _ if silence >= ttl => State::Failed,
-                _ if silence >= ttl / 2 => State::Suspect,
+            let state = match elapsed {
+                _ if elapsed >= ttl => State::Failed,
+                _ if elapsed >= ttl / 2 => State::Suspect,
                 _ => State::Alive,
             };
             if member.state != state {
                 member.state = state;
                 changed.push(member.clone());
             }
-            silence < ttl + FORGET_AFTER
+            elapsed < ttl + REMOVE_FAILED_AFTER
         });
         changed
     }
@@ -164,15 +167,15 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn silent_members_are_suspected_then_fail_and_are_forgotten() {
+    fn member_without_heartbeats_is_suspected_then_failed_then_removed() {
         let (mut members, start) = (Members::default(), Instant::now());
         let address = IpAddr::from([10, 0, 0, 1]);
-        assert!(members.hear(address, start));
+        assert!(members.record_legacy_heartbeat(address, start));
         let mut states = Vec::new();
         for second in 0..80 {
             let now = start + SECOND * second;
             if second == 6 {
-                members.hear(address, now);
+                members.record_legacy_heartbeat(address, now);
             }
             states.extend(members.detect_failures(now).iter().map(|it| (second, it.state)));
         }
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_silent_process_is_replaced_and_cannot_renew() {
+    fn only_a_member_without_heartbeats_is_replaced_and_cannot_renew() {
         let (mut members, now) = (Members::default(), Instant::now());
         let member = Member { id: "a".into(), ttl_ms: 1000, ..Member::default() };
         let first = members.register(member.clone(), now).expect("there is room");

@@ -1,8 +1,8 @@
-//! The registry: knows all members and results, listens for heartbeats, and looks for failures.
+//! The registry: stores the members and the results, receives heartbeats, and detects failures.
 //!
-//! Each change is in a file before anybody sees it. So a registry that is killed and restarted
-//! forgets nothing, and never gives an epoch twice. Its limit is that file: without it epochs begin
-//! again at 1, and masters of before must be restarted too.
+//! Each change is written to a file before it becomes visible. So a registry that crashes and
+//! restarts loses nothing, and never reuses an epoch. If that file is lost, epochs begin again at
+//! 1, and the masters must be restarted too.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,19 +20,26 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{error, warn};
 
+use crate::IO_TIMEOUT;
 use crate::failover::Failover;
 use crate::members::{Member, Members, State};
-use crate::source::DEADLINE;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// What the tutorial's nodes send.
+const DETECTION_INTERVAL: Duration = Duration::from_millis(250);
+/// The heartbeat of legacy nodes (`docs/origin.md`).
 const HEARTBEAT: &[u8] = b"Heartbeat";
 
-/// What the registry knows.
+/// The durable state of the registry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Knowledge {
+pub(crate) struct RegistryState {
     pub(crate) members: Members,
     pub(crate) failover: Failover,
+}
+
+/// The state in memory, and its serialized form on disk.
+#[derive(Debug)]
+struct Storage {
+    state: RegistryState,
+    json: String,
 }
 
 /// The registry. Clones share everything.
@@ -41,15 +48,14 @@ pub(crate) struct Registry {
     file: Arc<Path>,
     /// Keeps a second registry out of the directory.
     _lock: Arc<fs::File>,
-    /// What it knows, and the content of the file.
-    knowledge: Arc<Mutex<(Knowledge, String)>>,
-    /// Tells watchers that something has changed.
+    storage: Arc<Mutex<Storage>>,
+    /// Notifies watchers of changes.
     pub(crate) changes: watch::Sender<()>,
     pub(crate) shutdown: Shutdown,
     events: Events,
 }
 
-/// What observers see.
+/// The state that observers see.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct View {
     epoch: u64,
@@ -60,81 +66,86 @@ pub(crate) struct View {
 }
 
 impl Registry {
-    /// Reads what an earlier process has left in this folder.
-    pub(crate) fn open(folder: &str, events: Events, shutdown: Shutdown) -> anyhow::Result<Self> {
-        fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {folder}"))?;
-        let file = PathBuf::from(folder).join("registry.json");
+    /// Opens the registry in this directory, with the state of an earlier process if there is one.
+    pub(crate) fn open(
+        directory: &str,
+        events: Events,
+        shutdown: Shutdown,
+    ) -> anyhow::Result<Self> {
+        fs::create_dir_all(directory)
+            .with_context(|| format!("cannot create the directory {directory}"))?;
+        let file = PathBuf::from(directory).join("registry.json");
         let lock = fs::File::options().create(true).append(true).read(true).clone();
         let lock = lock.open(file.with_extension("lock"));
-        let lock = lock.with_context(|| format!("cannot write in {folder}"))?;
+        let lock = lock.with_context(|| format!("cannot write in {directory}"))?;
         lock.try_lock().with_context(|| {
-            format!("{folder}: another registry uses it; set another PIPELINE_DIRECTORY")
+            format!("{directory}: another registry uses it; set another PIPELINE_DIRECTORY")
         })?;
         let text = match fs::read_to_string(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             text => text.with_context(|| format!("cannot read {}", file.display()))?,
         };
-        let knowledge = match &*text {
-            "" => Knowledge::default(),
+        let state = match &*text {
+            "" => RegistryState::default(),
             text => serde_json::from_str(text).with_context(|| {
                 format!("{}: malformed; delete it, and restart all masters", file.display())
             })?,
         };
-        let knowledge = Arc::new(Mutex::new((knowledge, text)));
+        let storage = Arc::new(Mutex::new(Storage { state, json: text }));
         let changes = watch::Sender::default();
-        Ok(Self { file: file.into(), _lock: lock.into(), knowledge, changes, shutdown, events })
+        Ok(Self { file: file.into(), _lock: lock.into(), storage, changes, shutdown, events })
     }
 
-    /// Changes what the registry knows, looks for failures, and elects a master if one is missing.
+    /// Changes the state, detects failures, and elects a master if none is active.
     ///
     /// # Errors
     ///
     /// The file cannot be written. Then nothing has changed.
     pub(crate) fn update<A>(
         &self,
-        change: impl FnOnce(&mut Knowledge, Instant) -> A,
+        change: impl FnOnce(&mut RegistryState, Instant) -> A,
     ) -> anyhow::Result<A> {
-        let mut known = self.knowledge.lock().expect("no holder panics");
-        let (mut next, now) = (known.0.clone(), Instant::now());
-        let answer = change(&mut next, now);
+        let mut storage = self.storage.lock().expect("no holder panics");
+        let (mut next, now) = (storage.state.clone(), Instant::now());
+        let result = change(&mut next, now);
         let mut events = Vec::new();
         for Member { id, state, ttl_ms, .. } in next.members.detect_failures(now) {
             events.push(match state {
                 State::Alive => format!("{id} is alive again"),
                 State::Suspect => format!("{id} may have failed"),
-                State::Failed => format!("{id} has failed: it was silent for {ttl_ms} ms"),
+                State::Failed => format!("{id} has failed: no heartbeat for {ttl_ms} ms"),
             });
         }
         if let Some(id) = next.failover.elect(&next.members).map(str::to_owned) {
             events.push(format!("{id} is the active master of epoch {}", next.failover.epoch));
         }
         let text = serde_json::to_string(&next)?;
-        let changed = text != known.1;
+        let changed = text != storage.json;
         if changed {
             write_durably(&self.file, &text)
                 .with_context(|| format!("cannot write {}", self.file.display()))?;
         }
-        *known = (next, text);
-        drop(known);
+        *storage = Storage { state: next, json: text };
+        drop(storage);
         events.iter().for_each(|event| self.events.tell(event));
         if changed {
             self.changes.send_replace(());
         }
-        Ok(answer)
+        Ok(result)
     }
 
-    /// Reads what the registry knows.
-    pub(crate) fn read<A>(&self, read: impl FnOnce(&Knowledge) -> A) -> A {
-        read(&self.knowledge.lock().expect("no holder panics").0)
+    /// Reads the state.
+    pub(crate) fn read<A>(&self, read: impl FnOnce(&RegistryState) -> A) -> A {
+        read(&self.storage.lock().expect("no holder panics").state)
     }
 
-    /// Looks for failures until shutdown.
-    pub(crate) async fn look_for_failures(self) {
+    /// Detects failures periodically until shutdown.
+    pub(crate) async fn run_failure_detector(self) {
         let (mut shutdown, mut interval) =
-            (self.shutdown.clone(), tokio::time::interval(LOOK_INTERVAL));
+            (self.shutdown.clone(), tokio::time::interval(DETECTION_INTERVAL));
         while !shutdown.is_requested() {
             if let Err(error) = self.update(|_, _| ()) {
-                error!(reason = format!("{error:#}"), "nothing can change");
+                error!(reason = format!("{error:#}"), "cannot update the registry");
             }
             tokio::select! {
                 _ = interval.tick() => (),
@@ -145,17 +156,17 @@ impl Registry {
         self.changes.send_replace(());
     }
 
-    /// Serves one of the tutorial's nodes, which connects for each heartbeat.
-    pub(crate) async fn hear(self, mut stream: TcpStream, from: SocketAddr) {
+    /// Serves a legacy node, which connects for each heartbeat.
+    pub(crate) async fn serve_legacy_heartbeat(self, mut stream: TcpStream, from: SocketAddr) {
         let mut word = [0; HEARTBEAT.len()];
-        let read = timeout(DEADLINE, stream.read_exact(&mut word)).await;
+        let read = timeout(IO_TIMEOUT, stream.read_exact(&mut word)).await;
         if !matches!(read, Ok(Ok(_))) || word != HEARTBEAT {
-            let answer = b"this is no heartbeat: send the word Heartbeat\n";
+            let response = b"this is not a heartbeat: send the word Heartbeat\n";
             // The client may have gone.
-            let _ = timeout(DEADLINE, stream.write_all(answer)).await;
+            let _ = timeout(IO_TIMEOUT, stream.write_all(response)).await;
             return;
         }
-        match self.update(|known, now| known.members.hear(from.ip(), now)) {
+        match self.update(|state, now| state.members.record_legacy_heartbeat(from.ip(), now)) {
             Ok(true) => (),
             Ok(false) => warn!(%from, "too many members: its heartbeat is ignored"),
             Err(error) => warn!(%from, reason = format!("{error:#}"), "its heartbeat is lost"),
@@ -163,7 +174,7 @@ impl Registry {
     }
 
     pub(crate) fn view(&self) -> View {
-        self.read(|Knowledge { members, failover }| View {
+        self.read(|RegistryState { members, failover }| View {
             epoch: failover.epoch,
             active: failover.active().to_owned(),
             reported: failover.last(),
@@ -178,22 +189,22 @@ mod tests {
     use crate::Square;
 
     #[test]
-    fn restarted_registry_forgets_nothing() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn restarted_registry_keeps_its_state() {
+        let directory = tempfile::tempdir().expect("a directory");
         let open = || {
-            let path = folder.path().to_str().expect("UTF-8");
+            let path = directory.path().to_str().expect("UTF-8");
             Registry::open(path, Events::default(), Shutdown::default()).expect("opened")
         };
         let (id, role) = ("a".to_owned(), "master".to_owned());
         let master = Member { id, role, ttl_ms: 3_000, ..Member::default() };
-        let registered = open().update(|known, now| known.members.register(master, now));
+        let registered = open().update(|state, now| state.members.register(master, now));
         assert_eq!(registered.expect("written"), Ok(1));
         let square = Square { index: 1, epoch: 1, master: "a".into(), ..Square::default() };
         assert_eq!(
-            open().update(|known, _| known.failover.report(square)).expect("written"),
+            open().update(|state, _| state.failover.report(square)).expect("written"),
             Ok(())
         );
-        let (registry, path) = (open(), folder.path().to_str().expect("UTF-8"));
+        let (registry, path) = (open(), directory.path().to_str().expect("UTF-8"));
         assert!(Registry::open(path, Events::default(), Shutdown::default()).is_err(), "locked");
         let view = registry.view();
         assert_eq!((view.epoch, &*view.active, view.reported), (1, "a", 1));

@@ -12,20 +12,20 @@ use crate::client::Client;
 use crate::heartbeats::send_during;
 use crate::master::Master;
 use crate::registry::Registry;
-use crate::source::{DEADLINE, Source};
+use crate::source::Source;
 use crate::worker::Worker;
-use crate::{Member, tls};
+use crate::{IO_TIMEOUT, Member, tls};
 
 chassis::settings! {
     /// The settings of a source.
     struct SourceSettings from "PIPELINE_" {
-        /// Its unique name; its role and its side address when unset.
+        /// Its unique name; its role and its gRPC address when unset.
         id: Option<String> = "",
-        /// Where it speaks the tutorial's protocol, `host:port`.
+        /// Where it serves the compat protocol (`docs/origin.md`), `host:port`.
         address: String = "127.0.0.1:12345",
-        /// Where it speaks that protocol by TLS, `host:port`.
+        /// Where it serves that protocol over TLS, `host:port`.
         tls_address: String = "127.0.0.1:12347",
-        /// A PEM file with the certificate for that port, such as the tutorial's `server.crt`.
+        /// A PEM file with the certificate for that port, such as `server.crt`.
         certificate: Option<String> = "",
         /// A PEM file with the key of that certificate.
         key: Option<String> = "",
@@ -33,7 +33,7 @@ chassis::settings! {
         side_address: String = "127.0.0.1:50142",
         /// Where the registry serves gRPC, `host:port`.
         registry: Option<String> = "",
-        /// The silence after which the registry takes it for failed, in milliseconds; 3000 when
+        /// The time without heartbeats after which it counts as failed, in milliseconds; 3000 when
         /// unset.
         ttl_ms: Option<u32> = "",
     }
@@ -42,18 +42,18 @@ chassis::settings! {
 chassis::settings! {
     /// The settings of a worker.
     struct WorkerSettings from "PIPELINE_" {
-        /// Its unique name; its role and its side address when unset.
+        /// Its unique name; its role and its gRPC address when unset.
         id: Option<String> = "",
-        /// Where it speaks the tutorial's protocol, `host:port`.
+        /// Where it serves the compat protocol (`docs/origin.md`), `host:port`.
         address: String = "127.0.0.1:12345",
         /// Where it serves gRPC, `host:port`: health, metrics and observers.
         side_address: String = "127.0.0.1:50143",
         /// Where the registry serves gRPC, `host:port`.
         registry: Option<String> = "",
-        /// The silence after which the registry takes it for failed, in milliseconds; 3000 when
+        /// The time without heartbeats after which it counts as failed, in milliseconds; 3000 when
         /// unset.
         ttl_ms: Option<u32> = "",
-        /// The most digits of a number.
+        /// The maximum number of digits of a number.
         max_digits: usize = "100000",
     }
 }
@@ -61,13 +61,13 @@ chassis::settings! {
 chassis::settings! {
     /// The settings of a master.
     struct MasterSettings from "PIPELINE_" {
-        /// Its unique name; its role and its side address when unset.
+        /// Its unique name; its role and its gRPC address when unset.
         id: Option<String> = "",
         /// Where it serves gRPC, `host:port`: health, metrics and observers.
         side_address: String = "127.0.0.1:50146",
         /// Where the registry serves gRPC, `host:port`.
         registry: Option<String> = "",
-        /// The silence after which the registry takes it for failed, in milliseconds; 3000 when
+        /// The time without heartbeats after which it counts as failed, in milliseconds; 3000 when
         /// unset.
         ttl_ms: Option<u32> = "",
         /// The time from one number to the next, in milliseconds.
@@ -78,11 +78,11 @@ chassis::settings! {
 chassis::settings! {
     /// The settings of a registry.
     struct RegistrySettings from "PIPELINE_" {
-        /// Where it speaks the tutorial's protocol, `host:port`.
+        /// Where it serves the compat protocol (`docs/origin.md`), `host:port`.
         address: String = "127.0.0.1:12345",
         /// Where it serves gRPC, `host:port`: its clients, health, metrics and observers.
         side_address: String = "127.0.0.1:50141",
-        /// The directory for what it must not forget.
+        /// The directory for its durable state.
         directory: String = "pipeline-data",
     }
 }
@@ -90,7 +90,7 @@ chassis::settings! {
 /// Sends random numbers.
 pub static SOURCE: Role = Role {
     name: "pipeline-source",
-    about: "Sends a random number to each client that connects, by TCP and by TLS.",
+    about: "Sends a random number to each client that connects, over TCP and over TLS.",
     variables: (SourceSettings::PREFIX, SourceSettings::VARIABLES),
     arguments: &[],
     address: |environment| side_address(&environment.read::<SourceSettings>()?.side_address),
@@ -104,7 +104,7 @@ pub static SOURCE: Role = Role {
 /// Squares numbers.
 pub static WORKER: Role = Role {
     name: "pipeline-worker",
-    about: "Answers a number with its square, by TCP.",
+    about: "Returns the square of each number that it receives over TCP.",
     variables: (WorkerSettings::PREFIX, WorkerSettings::VARIABLES),
     arguments: &[],
     address: |environment| side_address(&environment.read::<WorkerSettings>()?.side_address),
@@ -125,10 +125,10 @@ pub static MASTER: Role = Role {
     start: |chassis| Box::pin(master(chassis)),
 };
 
-/// Knows the other processes.
+/// Tracks the other processes.
 pub static REGISTRY: Role = Role {
     name: "pipeline-registry",
-    about: "Knows which processes are alive, names the active master, and keeps the results.",
+    about: "Tracks which processes are alive, elects the active master, and keeps the results.",
     variables: (RegistrySettings::PREFIX, RegistrySettings::VARIABLES),
     arguments: &[],
     address: |environment| side_address(&environment.read::<RegistrySettings>()?.side_address),
@@ -153,7 +153,7 @@ fn tls_address(address: &str) -> anyhow::Result<SocketAddr> {
     chassis::resolve(address, "PIPELINE_TLS_ADDRESS")
 }
 
-/// What the registry learns of a process, and the client that tells it.
+/// Returns the registry entry of this process, and the client that registers it.
 fn member(
     chassis: &Chassis,
     role: &str,
@@ -168,7 +168,7 @@ fn member(
     let ttl_ms = ttl_ms.unwrap_or(3000);
     ensure!((100..=86_400_000).contains(&ttl_ms), "PIPELINE_TTL_MS={ttl_ms}: use 100 to 86400000");
     let client =
-        |address| AnyNode::new(chassis.connector.clone(), &[address], DEADLINE).map(Client);
+        |address| AnyNode::new(chassis.connector.clone(), &[address], IO_TIMEOUT).map(Client);
     let id = id.unwrap_or_else(|| format!("{role}@{}", chassis.address));
     let member = Member { id, role: role.to_owned(), ttl_ms, ..Member::default() };
     Ok((member, registry.map(client).transpose()?))
@@ -185,7 +185,7 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     let sender = source.clone();
     let tcp = chassis.listen_tcp(address, move |stream, _| sender.clone().send(stream)).await?;
 
-    let folder = chassis.connector.tls().filter(|_| settings.certificate.is_none()).cloned();
+    let shared_tls = chassis.connector.tls().filter(|_| settings.certificate.is_none()).cloned();
     let (own, certificate) = match (settings.certificate, settings.key) {
         (None, None) => tls::self_signed()?,
         (Some(certificate), Some(key)) => tls::from_files(&certificate, &key)
@@ -195,7 +195,7 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     member.labels.insert("certificate".to_owned(), certificate);
     let sender = source.clone();
     let tls = chassis.listen_tcp(tls_address, move |stream, _| {
-        let config = folder.as_ref().map_or_else(|| own.clone(), Tls::open_server);
+        let config = shared_tls.as_ref().map_or_else(|| own.clone(), Tls::open_server);
         sender.clone().send_by_tls(stream, config)
     });
     let tls = tls.await?;
@@ -228,18 +228,20 @@ async fn master(chassis: Chassis) -> anyhow::Result<()> {
     let client = registry.clone().context("PIPELINE_REGISTRY: a master needs the registry")?;
     let master = Master::new(&chassis, &member.id, client);
     let (id, view, epoch) = (member.id.clone(), master.view.subscribe(), watch::Sender::default());
-    let pause = Duration::from_millis(settings.interval_ms);
-    let work = master.work(epoch.subscribe(), pause, chassis.shutdown.clone());
+    let period = Duration::from_millis(settings.interval_ms);
+    let work = master.work(epoch.subscribe(), period, chassis.shutdown.clone());
     let work = send_during(work, registry, member, epoch);
     chassis.serve_view_beside(&id, Services::default(), move || view.borrow().clone(), work).await
 }
 
 async fn registry(chassis: Chassis) -> anyhow::Result<()> {
-    let RegistrySettings { directory: folder, address, .. } = chassis.environment.read()?;
-    let registry = Registry::open(&folder, chassis.events.clone(), chassis.shutdown.clone())?;
+    let RegistrySettings { directory, address, .. } = chassis.environment.read()?;
+    let registry = Registry::open(&directory, chassis.events.clone(), chassis.shutdown.clone())?;
     let (address, server) = (tcp_address(&address)?, registry.clone());
-    let tcp = chassis.listen_tcp(address, move |stream, from| server.clone().hear(stream, from));
-    let (tcp, services, shown) = (tcp.await?, registry.services(), registry.clone());
-    let work = async { tokio::join!(tcp, registry.look_for_failures()).0 };
-    chassis.serve_view_beside("registry", services, move || shown.view(), work).await
+    let tcp = chassis.listen_tcp(address, move |stream, from| {
+        server.clone().serve_legacy_heartbeat(stream, from)
+    });
+    let (tcp, services, observed) = (tcp.await?, registry.services(), registry.clone());
+    let work = async { tokio::join!(tcp, registry.run_failure_detector()).0 };
+    chassis.serve_view_beside("registry", services, move || observed.view(), work).await
 }

@@ -18,13 +18,14 @@ use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status};
 
+use crate::IO_TIMEOUT;
 use crate::members::RegisterError;
-use crate::registry::{Knowledge, Registry};
-use crate::source::DEADLINE;
+use crate::registry::{Registry, RegistryState};
 
-/// The most bytes of a message: a number, its square, and what belongs to them.
+/// The maximum size of a message, in bytes: a number, its square, and their metadata.
 const MESSAGE_LIMIT: usize = 64 << 10;
-/// The most bytes of a member's texts, so that the list of all members fits into one message.
+/// The maximum size of a member's strings, in bytes, so that the list of all members fits into one
+/// message.
 const MEMBER_BYTES: usize = 2048;
 
 impl Registry {
@@ -36,12 +37,12 @@ impl Registry {
             .with(results.max_decoding_message_size(MESSAGE_LIMIT))
     }
 
-    fn write<A>(&self, change: impl FnOnce(&mut Knowledge, Instant) -> A) -> Result<A, Status> {
+    fn write<A>(&self, change: impl FnOnce(&mut RegistryState, Instant) -> A) -> Result<A, Status> {
         self.update(change).map_err(|error| Status::unavailable(format!("{error:#}")))
     }
 
     fn members(&self) -> Vec<Member> {
-        self.read(|Knowledge { members, failover }| {
+        self.read(|RegistryState { members, failover }| {
             let members = members.all().cloned().map(|mut member| {
                 member.epoch = if member.id == failover.active() { failover.epoch } else { 0 };
                 member.into()
@@ -69,14 +70,14 @@ impl MembershipService for Registry {
             return Err(invalid("member", "at most 2,048 bytes of role, address and labels"));
         }
         let id = member.id.clone();
-        let registration = self.write(|known, now| known.members.register(member.into(), now))?;
+        let registration = self.write(|state, now| state.members.register(member.into(), now))?;
         let registration = registration.map_err(|error| match error {
-            RegisterError::Full => exhausted("too many members", DEADLINE),
+            RegisterError::Full => exhausted("too many members", IO_TIMEOUT),
             RegisterError::IdInUse => Status::already_exists(format!(
                 "a live process has the id {id}; set another PIPELINE_ID, or wait until it fails"
             )),
         })?;
-        let epoch = self.read(|known| known.failover.epoch_of(&id, registration));
+        let epoch = self.read(|state| state.failover.epoch_of(&id, registration));
         Ok(Response::new(RegisterResponse { registration, epoch }))
     }
 
@@ -85,11 +86,11 @@ impl MembershipService for Registry {
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
         let RenewRequest { id, registration } = request.into_inner();
-        if !self.write(|known, now| known.members.renew(&id, registration, now))? {
+        if !self.write(|state, now| state.members.renew(&id, registration, now))? {
             let reason = format!("{id} is not registered, or another process has its id: register");
             return Err(Status::not_found(reason));
         }
-        let epoch = self.read(|known| known.failover.epoch_of(&id, registration));
+        let epoch = self.read(|state| state.failover.epoch_of(&id, registration));
         Ok(Response::new(RenewResponse { epoch }))
     }
 
@@ -98,7 +99,7 @@ impl MembershipService for Registry {
         request: Request<DeregisterRequest>,
     ) -> Result<Response<DeregisterResponse>, Status> {
         let DeregisterRequest { id, registration } = request.into_inner();
-        self.write(|known, _| known.members.deregister(&id, registration))?;
+        self.write(|state, _| state.members.deregister(&id, registration))?;
         Ok(Response::new(DeregisterResponse {}))
     }
 
@@ -116,7 +117,7 @@ impl ResultService for Registry {
         request: Request<pipeline::ReportRequest>,
     ) -> Result<Response<pipeline::ReportResponse>, Status> {
         let square = request.into_inner().square.unwrap_or_default().into();
-        let reported = self.write(|known, _| known.failover.report(square))?;
+        let reported = self.write(|state, _| state.failover.report(square))?;
         reported.map_err(Status::failed_precondition)?;
         Ok(Response::new(pipeline::ReportResponse {}))
     }
@@ -127,20 +128,20 @@ impl ResultService for Registry {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let pipeline::WatchRequest { mut after, follow } = request.into_inner();
         let registry = self.clone();
-        // Answers now, and again after each change until shutdown.
-        let answers = WatchStream::new(self.changes.subscribe()).map_while(move |()| {
+        // Responds now, and again after each change until shutdown.
+        let responses = WatchStream::new(self.changes.subscribe()).map_while(move |()| {
             if registry.shutdown.is_requested() {
                 return None;
             }
-            let squares = registry.read(|known| {
-                let results = known.failover.results.iter().filter(|it| it.index > after);
+            let squares = registry.read(|state| {
+                let results = state.failover.results.iter().filter(|it| it.index > after);
                 results.cloned().map(pipeline::Square::from).collect::<Vec<_>>()
             });
             after = squares.last().map_or(after, |square| square.index);
             Some(Ok::<_, Status>(pipeline::WatchResponse { squares }))
         });
-        let answers: Self::WatchStream =
-            if follow { Box::pin(answers) } else { Box::pin(answers.take(1)) };
-        Ok(Response::new(answers))
+        let responses: Self::WatchStream =
+            if follow { Box::pin(responses) } else { Box::pin(responses.take(1)) };
+        Ok(Response::new(responses))
     }
 }

@@ -15,18 +15,16 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::tls;
+use crate::{IO_TIMEOUT, tls};
 
-/// How long a client and a server may take for one message.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(5);
-/// The most digits of a number from a source.
+/// The maximum number of digits of a number from a source.
 pub(crate) const DIGITS_LIMIT: usize = 10_000;
 
 /// Sends numbers. Clones share their view.
 #[derive(Clone, Debug)]
 pub(crate) struct Source(watch::Sender<View>);
 
-/// What observers see.
+/// The state that observers see.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct View {
     port: u16,
@@ -47,16 +45,16 @@ impl Source {
             stream.write_all(number.to_string().as_bytes()).await?;
             stream.shutdown().await
         };
-        if let Ok(Ok(())) = timeout(DEADLINE, sending).await {
+        if let Ok(Ok(())) = timeout(IO_TIMEOUT, sending).await {
             self.0.send_modify(|view| view.sent += 1);
         }
     }
 
-    /// Does the same by TLS.
+    /// Does the same over TLS.
     pub(crate) async fn send_by_tls(self, stream: TcpStream, config: Arc<ServerConfig>) {
         match tls::accept(stream, config).await {
             Ok(stream) => self.send(stream).await,
-            Err(error) => debug!(%error, "no TLS with this client"),
+            Err(error) => debug!(%error, "the TLS handshake failed"),
         }
     }
 
@@ -79,7 +77,7 @@ pub(crate) async fn read_number(
     // Bytes, because `read_to_string` discards what it has read when an error follows.
     let mut text = Vec::new();
     match stream.take(limit as u64 + 1).read_to_end(&mut text).await {
-        // Python closes a TLS connection without saying so, which is an error here.
+        // Python closes a TLS connection without close_notify, which is an error here.
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error)?,
         Ok(_) | Err(_) => (),
     }
@@ -87,5 +85,5 @@ pub(crate) async fn read_number(
     let text = String::from_utf8_lossy(&text);
     text.trim()
         .parse()
-        .map_err(|_| anyhow!("the answer is not a number: {:.160}", format!("{:?}", text.trim())))
+        .map_err(|_| anyhow!("the response is not a number: {:.160}", format!("{:?}", text.trim())))
 }

@@ -1,5 +1,5 @@
-//! Part 2, TLS: the connection is encrypted, and the client knows by a certificate that it talks to
-//! the source.
+//! Part 2, TLS: the connection is encrypted, and the client authenticates the source by its
+//! certificate.
 
 use std::sync::Arc;
 
@@ -15,22 +15,22 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use crate::source::DEADLINE;
+use crate::IO_TIMEOUT;
 
-/// The name in the certificate, as in the tutorial.
+/// The name in the certificate, as in the course document (`docs/origin.md`).
 const NAME: &str = "localhost";
 
-/// Makes a certificate that is signed by its own key, for a source without `ENSEMBLE_TLS_DIR`.
+/// Creates a self-signed certificate, for a source without `ENSEMBLE_TLS_DIR`.
 /// Returns the configuration of the server, and the certificate that clients must trust.
 pub(crate) fn self_signed() -> anyhow::Result<(Arc<ServerConfig>, String)> {
-    let made = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
-    let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-    let chain = vec![made.cert.der().clone()];
+    let generated = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
+    let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
+    let chain = vec![generated.cert.der().clone()];
     let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key)?;
-    Ok((Arc::new(config), made.cert.pem()))
+    Ok((Arc::new(config), generated.cert.pem()))
 }
 
-/// Like [`self_signed`], with the PEM files that the tutorial's `openssl` command makes.
+/// Like [`self_signed`], with PEM files, such as those from `openssl req -x509`.
 pub(crate) fn from_files(
     certificate: &str,
     key: &str,
@@ -51,10 +51,10 @@ pub(crate) async fn accept(
     stream: TcpStream,
     config: Arc<ServerConfig>,
 ) -> anyhow::Result<server::TlsStream<TcpStream>> {
-    Ok(timeout(DEADLINE, TlsAcceptor::from(config).accept(stream)).await??)
+    Ok(timeout(IO_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await??)
 }
 
-/// The configuration of a client that trusts this certificate alone.
+/// The configuration of a client that trusts only this certificate.
 pub(crate) fn trusting(certificate: &[u8]) -> anyhow::Result<Arc<ClientConfig>> {
     let certificate = CertificateDer::from_pem_slice(certificate).context("no PEM certificate")?;
     let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
@@ -64,7 +64,7 @@ pub(crate) fn trusting(certificate: &[u8]) -> anyhow::Result<Arc<ClientConfig>> 
 }
 
 /// Accepts a server that has exactly this certificate and its key. The usual check rejects the
-/// tutorial's certificate, because `openssl req -x509` marks it as that of an authority.
+/// course document's certificate, because `openssl req -x509` marks it as a CA certificate.
 #[derive(Debug)]
 struct PinnedCertificate {
     certificate: CertificateDer<'static>,

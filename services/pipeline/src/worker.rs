@@ -1,4 +1,4 @@
-//! Part 3, the slave: it answers a number with its square.
+//! Part 3, the worker: it receives a number and returns its square.
 
 use std::time::Duration;
 
@@ -10,27 +10,28 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::source::DEADLINE;
+use crate::IO_TIMEOUT;
 
 /// How long a client may take to send the first digit, so that a person can type it.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The tutorial's master sends a number and waits, so a moment of silence ends a number too.
-const SILENCE: Duration = Duration::from_millis(100);
-/// A longer number may arrive in several pieces, so it must end with a line break.
-const ONE_PIECE: usize = 1024;
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A legacy master (`docs/origin.md`) sends no line break, so this time without data ends a number
+/// too.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+/// A longer number may arrive in several TCP segments, so it must end with a line break.
+const SEGMENT_BYTES: usize = 1024;
 
 /// Squares numbers. Clones share their view.
 #[derive(Clone, Debug)]
 pub(crate) struct Worker(watch::Sender<View>);
 
-/// What observers see.
+/// The state that observers see.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct View {
     port: u16,
     max_digits: usize,
-    /// Numbers answered since the start.
+    /// Numbers squared since the start.
     squared: u64,
-    /// Requests that were no number.
+    /// Requests that were not a number.
     rejected: u64,
 }
 
@@ -39,7 +40,7 @@ impl Worker {
         Self(watch::Sender::new(View { port, max_digits, ..View::default() }))
     }
 
-    /// Answers one number with its square, and closes the connection.
+    /// Responds to one number with its square, and closes the connection.
     pub(crate) async fn serve(self, mut stream: TcpStream) {
         let square = match read_task(&mut stream, self.view().max_digits).await {
             // On another thread, so that a long number delays neither heartbeats nor other clients.
@@ -50,15 +51,15 @@ impl Worker {
             Ok(_) => view.squared += 1,
             Err(_) => view.rejected += 1,
         });
-        let answer = square.unwrap_or_else(|error| format!("{error}\n"));
-        let answering = async {
-            stream.write_all(answer.as_bytes()).await?;
+        let response = square.unwrap_or_else(|error| format!("{error}\n"));
+        let responding = async {
+            stream.write_all(response.as_bytes()).await?;
             stream.shutdown().await?;
-            // Closing with unread input would reset the connection, and could destroy the answer.
+            // Closing with unread input would reset the connection, and could destroy the response.
             tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
         };
-        // If this fails, the master asks another worker.
-        let _ = timeout(DEADLINE, answering).await;
+        // If this fails, the master tries another worker.
+        let _ = timeout(IO_TIMEOUT, responding).await;
     }
 
     pub(crate) fn view(&self) -> View {
@@ -66,34 +67,34 @@ impl Worker {
     }
 }
 
-/// Answers a number, or says what is wrong with it.
+/// Returns the square of a number, or an error message for the client.
 pub(crate) fn square(task: &str) -> Result<String, String> {
     match task.parse::<BigInt>() {
         Ok(number) => Ok((&number * &number).to_string()),
         Err(_) => {
-            let shown = format!("{task:.40}");
-            Err(format!("{shown:?} is not a number: send decimal digits, such as 12"))
+            let excerpt = format!("{task:.40}");
+            Err(format!("{excerpt:?} is not a number: send decimal digits, such as 12"))
         }
     }
 }
 
-/// Reads until a line break, the end of the stream, or silence. A number that may be incomplete is
-/// an error, because its square would be wrong.
+/// Reads until a line break, the end of the stream, or an idle timeout. A number that may be
+/// incomplete is an error, because its square would be wrong.
 async fn read_task(stream: &mut TcpStream, max_digits: usize) -> Result<String, String> {
     let too_long = || format!("the number has more digits than PIPELINE_MAX_DIGITS={max_digits}");
     let mut text = Vec::new();
     while !text.ends_with(b"\n") {
         // The margin is for a sign and spaces.
-        if text.len() > max_digits.saturating_add(ONE_PIECE) {
+        if text.len() > max_digits.saturating_add(SEGMENT_BYTES) {
             return Err(too_long());
         }
-        let is_short = (1..=ONE_PIECE).contains(&text.len());
-        let silence = match text.len() {
-            0 => PATIENCE,
-            _ if is_short => SILENCE,
-            _ => DEADLINE,
+        let is_short = (1..=SEGMENT_BYTES).contains(&text.len());
+        let read_timeout = match text.len() {
+            0 => FIRST_BYTE_TIMEOUT,
+            _ if is_short => IDLE_TIMEOUT,
+            _ => IO_TIMEOUT,
         };
-        match timeout(silence, stream.read_buf(&mut text)).await {
+        match timeout(read_timeout, stream.read_buf(&mut text)).await {
             Ok(Ok(0)) => break,
             Ok(Ok(_)) => (),
             Err(_) if is_short => break,

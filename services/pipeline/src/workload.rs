@@ -1,5 +1,5 @@
-//! What `ensemble test pipeline` does: clients have numbers squared, and one of them follows the
-//! results of the masters.
+//! The workload of `ensemble test pipeline`: clients send numbers to workers, and one of them
+//! follows the results of the masters.
 
 mod bugs;
 
@@ -14,16 +14,16 @@ use tokio_stream::StreamExt as _;
 
 use crate::{client, master};
 
-/// The proof of the pipeline.
+/// The fault test of the pipeline.
 pub static WORKLOAD: Workload = Workload {
     system: "pipeline",
-    about: "Clients have numbers squared by workers. One client follows the masters' results.",
+    about: "Clients send numbers to workers. One client follows the masters' results.",
     client: |client| match client.number {
         0 => Box::pin(follow(client)),
         _ => Box::pin(assign(client)),
     },
     finish: None,
-    judge: |history| vec![has_right_squares(history), has_all_results(history)],
+    judge: |history| vec![check_squares(history), check_results(history)],
     faults: NemesisConfig {
         at_once: |nodes| nodes / 2,
         is_target: |view| view["role"] == "active",
@@ -62,9 +62,9 @@ async fn assign(mut client: Client) -> Result<(), Failure> {
         let number = number(&input).unwrap_or_default();
         let worker = workers.choose(&mut client.random).expect("there is at least one");
         let call = client.begin(operation, input);
-        match master::ask(worker, &number, master::PATIENCE).await {
+        match master::request_square(worker, &number, master::WORKER_TIMEOUT).await {
             Ok(square) => call.answered(square.to_string()),
-            // A worker remembers nothing.
+            // Workers are stateless, so a failed request has no effect.
             Err(error) => call.failed(format!("{error:#}")),
         }
     }
@@ -75,21 +75,21 @@ fn number(value: &Value) -> Option<BigInt> {
     value["number"].as_str()?.parse().ok()
 }
 
-fn has_right_squares(history: &History) -> CheckResult {
-    let title = "Every answer is the square of its number";
-    history.check_responses("pipeline/right-squares", title, |input, answer| {
+fn check_squares(history: &History) -> CheckResult {
+    let title = "Every response is the square of its number";
+    history.check_responses("pipeline/correct-squares", title, |input, response| {
         // A result contains its number.
-        let number = number(input).or_else(|| number(answer)).unwrap_or_default();
-        let square = answer.as_str().or_else(|| answer["square"].as_str()).unwrap_or_default();
-        let is_right = square == (&number * &number).to_string();
-        if is_right { Ok(()) } else { Err(format!("the square of {number} is not {square}")) }
+        let number = number(input).or_else(|| number(response)).unwrap_or_default();
+        let square = response.as_str().or_else(|| response["square"].as_str()).unwrap_or_default();
+        let is_correct = square == (&number * &number).to_string();
+        if is_correct { Ok(()) } else { Err(format!("the square of {number} is not {square}")) }
     })
 }
 
-fn has_all_results(history: &History) -> CheckResult {
+fn check_results(history: &History) -> CheckResult {
     let results: Vec<_> = history.answered("result").collect();
     let field = |result: &Value, name: &str| result[name].as_u64().unwrap_or_default();
-    let contradiction = results.windows(2).find_map(|pair| {
+    let violation = results.windows(2).find_map(|pair| {
         let [(first, _, one), (second, _, next)] = pair else { return None };
         let [(index, epoch), (next_index, next_epoch)] =
             [one, next].map(|it| (field(it, "index"), field(it, "epoch")));
@@ -105,5 +105,5 @@ fn has_all_results(history: &History) -> CheckResult {
         Some(Violation { reason, calls: vec![*first, *second] })
     });
     let title = "Results are complete and in order, and each epoch has one master";
-    CheckResult::new("pipeline/results", title, results.len(), contradiction)
+    CheckResult::new("pipeline/results", title, results.len(), violation)
 }

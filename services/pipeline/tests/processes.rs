@@ -1,5 +1,5 @@
-//! Real processes on loopback: the tutorial's programs get what they expect. `ensemble test
-//! pipeline` kills and freezes them.
+//! Real processes on loopback: the legacy programs of the course document (`docs/origin.md`) work
+//! with them. `ensemble test pipeline` kills and pauses them.
 
 use std::io::{self, Read, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -26,13 +26,13 @@ const WORKER: &str = env!("CARGO_BIN_EXE_pipeline-worker");
 const MASTER: &str = env!("CARGO_BIN_EXE_pipeline-master");
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// An hour, so that no process is taken for failed because the machine is busy.
+/// An hour, so that no process counts as failed because the machine is busy.
 const TTL_MS: u32 = 3_600_000;
 
 /// A process and its ports.
 struct Node {
     process: Process,
-    /// For the tutorial's programs.
+    /// For legacy programs.
     address: String,
     tls_address: String,
     /// For gRPC.
@@ -40,12 +40,12 @@ struct Node {
 }
 
 impl Node {
-    /// Starts a process that registers at this address, and may keep something in this folder.
-    fn start(binary: &str, id: &str, registry: &str, folder: &TempDir) -> Self {
+    /// Starts a process that registers at this address, or a registry that uses this directory.
+    fn start(binary: &str, id: &str, registry: &str, directory: &TempDir) -> Self {
         let [address, tls_address, side] = [(); 3].map(|()| free_address());
         let mut variables = vec![("PIPELINE_SIDE_ADDRESS", side.clone())];
         if binary == REGISTRY {
-            variables.push(("PIPELINE_DIRECTORY", folder.path().display().to_string()));
+            variables.push(("PIPELINE_DIRECTORY", directory.path().display().to_string()));
         } else {
             variables.push(("PIPELINE_ID", id.to_owned()));
             variables.push(("PIPELINE_REGISTRY", registry.to_owned()));
@@ -67,24 +67,24 @@ impl Node {
     }
 }
 
-/// A registry, and those that register there.
+/// A registry, and a client of it.
 struct Pipeline {
-    folder: TempDir,
+    directory: TempDir,
     registry: Node,
     client: Client,
 }
 
 impl Pipeline {
     fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let registry = Node::start(REGISTRY, "registry", "", &folder);
+        let directory = tempfile::tempdir().expect("a directory");
+        let registry = Node::start(REGISTRY, "registry", "", &directory);
         let client =
             AnyNode::new(Connector::new(None), from_ref(&registry.side), DEADLINE).map(Client);
-        Self { folder, registry, client: client.expect("an address") }
+        Self { directory, registry, client: client.expect("an address") }
     }
 
     fn add(&self, binary: &str, id: &str) -> Node {
-        Node::start(binary, id, &self.registry.side, &self.folder)
+        Node::start(binary, id, &self.registry.side, &self.directory)
     }
 
     /// Registers a server of the test itself.
@@ -109,32 +109,33 @@ impl Pipeline {
 
     /// Waits until the members are as wanted.
     async fn members<A>(&self, wanted: impl Fn(&[Member]) -> Option<A>) -> A {
-        let ask = async || wanted(&self.client.members().await.expect("it answers"));
-        until(&self.registry.process, ask).await
+        let poll = async || wanted(&self.client.members().await.expect("it responds"));
+        until(&self.registry.process, poll).await
     }
 
     /// Waits until the results are as wanted.
     async fn results(&self, wanted: impl Fn(&[Square]) -> bool) {
-        let ask = async || wanted(&self.client.results().await.expect("it answers")).then_some(());
-        until(&self.registry.process, ask).await;
+        let poll =
+            async || wanted(&self.client.results().await.expect("it responds")).then_some(());
+        until(&self.registry.process, poll).await;
     }
 }
 
-/// What `recv(1024).decode()` returns in the tutorial's programs.
+/// What `recv(1024).decode()` returns in the legacy programs.
 fn receive(stream: &mut impl Read) -> String {
     let mut buffer = [0; 1024];
     let length = stream.read(&mut buffer).expect("received");
     String::from_utf8_lossy(&buffer[..length]).into_owned()
 }
 
-/// The tutorial's master: it sends a task and keeps the connection open.
+/// The legacy master: it sends a task and keeps the connection open.
 fn assign(worker: &str, task: &str) -> String {
     let mut stream = TcpStream::connect(worker).expect("connected");
     stream.write_all(task.as_bytes()).expect("sent");
     receive(&mut stream)
 }
 
-/// The tutorial's receiver with TLS, which trusts this certificate.
+/// The legacy receiver with TLS, which trusts this certificate.
 fn receive_by_tls(address: &str, certificate: &str) -> io::Result<String> {
     let mut roots = RootCertStore::empty();
     let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("PEM");
@@ -152,7 +153,7 @@ fn is_number(text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn programs_of_the_tutorial_and_commands_are_served() {
+async fn legacy_programs_and_commands_are_served() {
     let pipeline = Pipeline::start();
     let source = pipeline.add(SOURCE, "source");
     let worker = pipeline.add(WORKER, "worker");
@@ -180,20 +181,21 @@ async fn programs_of_the_tutorial_and_commands_are_served() {
     let padded = format!("{}{}\n", " ".repeat(500), "7".repeat(300_000));
     assert!(assign(&worker.address, &padded).contains("PIPELINE_MAX_DIGITS=100000"));
     let wrong = shell.fail(&format!("assign 12 --at {}", source.address), 1).await;
-    assert!(wrong.starts_with(&source.address), "a random number is no square: {wrong}");
+    assert!(wrong.starts_with(&source.address), "a random number is not the square: {wrong}");
 
-    let file = pipeline.folder.path().join("server.crt");
+    let file = pipeline.directory.path().join("server.crt");
     let trusting = format!("receive --tls --at {} --trust {}", source.tls_address, file.display());
     fs::write(&file, certificate).expect("written");
     assert!(is_number(&shell.succeed(&trusting).await.text));
-    let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
+    let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
     fs::write(&file, other.cert.pem()).expect("written");
     assert!(shell.fail(&trusting, 1).await.contains("certificate"));
 
     let master = pipeline.add(MASTER, "master");
     pipeline.results(|results| !results.is_empty()).await;
-    let twin = pipeline.add(MASTER, "master").process;
-    until(&twin, async || twin.log().contains("set another PIPELINE_ID").then_some(())).await;
+    let duplicate = pipeline.add(MASTER, "master").process;
+    until(&duplicate, async || duplicate.log().contains("set another PIPELINE_ID").then_some(()))
+        .await;
     assert_eq!(pipeline.registry.run("members").await.json[0][1]["epoch"], 1);
     assert!(pipeline.registry.run("results").await.text.starts_with("1: "));
     let checked = master.run("check --during 0.5").await;
@@ -201,14 +203,15 @@ async fn programs_of_the_tutorial_and_commands_are_served() {
 }
 
 #[tokio::test]
-async fn certificates_of_a_folder_are_reloaded() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn certificates_of_a_directory_are_reloaded() {
+    let directory = tempfile::tempdir().expect("a directory");
     let certify = || {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
-        let (key, certificate) = (made.signing_key.serialize_pem(), made.cert.pem());
+        let generated =
+            rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
+        let (key, certificate) = (generated.signing_key.serialize_pem(), generated.cert.pem());
         for (file, text) in [("tls.key", &key), ("tls.crt", &certificate), ("ca.crt", &certificate)]
         {
-            fs::write(folder.path().join(file), text).expect("written");
+            fs::write(directory.path().join(file), text).expect("written");
         }
         certificate
     };
@@ -219,7 +222,7 @@ async fn certificates_of_a_folder_are_reloaded() {
         ("PIPELINE_TLS_ADDRESS", &tls_address),
         ("PIPELINE_SIDE_ADDRESS", &side),
         ("PIPELINE_REGISTRY", &registry),
-        ("ENSEMBLE_TLS_DIR", folder.path().to_str().expect("UTF-8")),
+        ("ENSEMBLE_TLS_DIR", directory.path().to_str().expect("UTF-8")),
     ];
     let source = Process::start(SOURCE, variables);
     for _ in 0..2 {
@@ -229,13 +232,13 @@ async fn certificates_of_a_folder_are_reloaded() {
 }
 
 #[tokio::test]
-async fn worker_that_answers_late_gets_later_numbers() {
+async fn worker_that_times_out_gets_later_numbers() {
     let pipeline = Pipeline::start();
     pipeline.count().await;
     let slow = TcpListener::bind("127.0.0.1:0").expect("a port");
     pipeline.register("worker", &slow).await;
     thread::spawn(move || {
-        // The first number is never answered.
+        // The first number gets no response.
         let _late = slow.accept().expect("a number");
         for stream in slow.incoming() {
             let mut stream = stream.expect("a connection");
@@ -248,20 +251,21 @@ async fn worker_that_answers_late_gets_later_numbers() {
     let _master = pipeline.add(MASTER, "master");
     pipeline.results(|results| results.iter().any(|square| square.worker == "worker")).await;
     // A number that is lost or squared twice would shift all that follow.
-    for Square { index, number, .. } in pipeline.client.results().await.expect("it answers") {
+    for Square { index, number, .. } in pipeline.client.results().await.expect("it responds") {
         assert_eq!(number, index.to_string());
     }
 }
 
 #[tokio::test]
-async fn tls_sender_that_closes_without_notice_is_understood() {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("server.crt");
-    fs::write(&file, made.cert.pem()).expect("written");
-    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+async fn tls_sender_may_omit_close_notify() {
+    let generated =
+        rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("server.crt");
+    fs::write(&file, generated.cert.pem()).expect("written");
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
     let config = rustls::ServerConfig::builder().with_no_client_auth();
-    let config = config.with_single_cert(vec![made.cert.der().clone()], key).expect("a key");
+    let config = config.with_single_cert(vec![generated.cert.der().clone()], key).expect("a key");
     let sender = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = sender.local_addr().expect("an address").to_string();
     thread::spawn(move || {

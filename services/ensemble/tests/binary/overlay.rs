@@ -17,7 +17,7 @@ fn start() -> Site {
 /// The same with processes that stay connected when the machine pauses.
 fn start_patiently() -> Site {
     let mut site = Site::new();
-    site.variables.push(("OVERLAY_PATIENCE_MS".into(), "60000".into()));
+    site.variables.push(("OVERLAY_FAILURE_TIMEOUT_MS".into(), "60000".into()));
     start_in(site)
 }
 

@@ -79,7 +79,7 @@ fn hostile_history() -> Value {
         "checked": 1e308, "evidence": [TEXT, long, null, 7] });
     let event = json!({ "at": 2, "node": format!("raft/{TEXT}"), "text": TEXT });
     let act = json!({ "at": 2, "system": "overlay", "text": TEXT, "ok": false, "trace_id": TEXT,
-        "answer": { "visits": [{ "process": TEXT, "asked_by": TEXT }], "path": TEXT } });
+        "answer": { "visits": [{ "process": TEXT, "parent": TEXT }], "path": TEXT } });
     json!({
         "kind": "ensemble-console-history", "version": 2, "from": 1, "to": 3,
         "snapshot": { "at": 1, "nodes": nodes, "guarantees": [guarantee, 7], "spans": TEXT },

@@ -1,4 +1,4 @@
-//! Measures five members beside five agents of Serf, and the spread of rumours in simulated groups.
+//! Measures five members beside five agents of Serf, and the spread of rumors in simulated groups.
 //! `scripts/bench gossip` runs it.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use testing::bench::{self, Options, usage};
 const NODES: usize = 5;
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Joining still causes work for this long.
-const SETTLING: Duration = Duration::from_secs(5);
+const WARM_UP: Duration = Duration::from_secs(5);
 
 /// Measure the gossip system
 #[derive(Debug, Parser)]
@@ -37,14 +37,14 @@ struct Cli {
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Part {
-    /// Rounds and messages until a rumour has reached everyone, simulated
+    /// Rounds and messages until a rumor has reached everyone, simulated
     Rounds,
-    /// Processor time and memory without requests
+    /// CPU time and memory without requests
     Idle,
     /// Time until all members have an event
     Events,
     /// Time until all members know that one was killed
-    Deaths,
+    Crashes,
 }
 
 /// Five processes that know each other. The last one is killed in the end.
@@ -70,8 +70,8 @@ async fn until(
     Ok(started.elapsed().as_secs_f64() * 1e3)
 }
 
-/// Whether all these members see so many members in this state.
-async fn see(clients: &[Client], state: MemberState, count: usize) -> anyhow::Result<bool> {
+/// Whether each of these nodes sees `count` members in this state.
+async fn all_see(clients: &[Client], state: MemberState, count: usize) -> anyhow::Result<bool> {
     for client in clients {
         let members = client.members().await?;
         if members.iter().filter(|it| it.state() == state).count() != count {
@@ -102,7 +102,7 @@ impl Group {
             processes.push(Process::start(format!("node {id}"), command)?);
             clients.push(AnyNode::new(Connector::new(None), &[address], DEADLINE).map(Client)?);
         }
-        let joined = async || see(&clients, MemberState::Alive, NODES).await;
+        let joined = async || all_see(&clients, MemberState::Alive, NODES).await;
         until("five members", joined).await?;
         Ok(Self { processes, peer: Peer::Ours(clients) })
     }
@@ -157,12 +157,13 @@ impl Group {
         match &self.peer {
             Peer::Ours(clients) => {
                 let others = &clients[..NODES - 1];
-                until("a death", async || see(others, MemberState::Down, 1).await).await
+                until("failure detection", async || all_see(others, MemberState::Down, 1).await)
+                    .await
             }
             Peer::Serf { .. } => {
                 let failed = format!("EventMemberFailed: n{} ", NODES - 1);
                 let known = async || Ok(logged(&self.processes, &failed) == NODES - 1);
-                until("a death", known).await
+                until("failure detection", known).await
             }
         }
     }
@@ -170,14 +171,14 @@ impl Group {
 
 async fn idle(serf: &Path, length: Duration) -> anyhow::Result<Section> {
     let mut section = Section::new("idle: five members", "Serf, local profile");
-    let (mut processor, mut memory) = (Vec::new(), Vec::new());
+    let (mut cpu, mut memory) = (Vec::new(), Vec::new());
     for group in [Group::ours().await?, Group::serf(serf).await?] {
-        tokio::time::sleep(SETTLING).await;
-        processor.push(usage::cpu_percent(&group.processes, length).await?);
+        tokio::time::sleep(WARM_UP).await;
+        cpu.push(usage::cpu_percent(&group.processes, length).await?);
         memory.push(usage::largest_memory(&group.processes)?.resident);
     }
-    let figure = Figure::new("processor time of all five", "% of a core", processor[0]);
-    section.add(figure.against(processor[1]).goal(Goal::AtMost(0.5)));
+    let figure = Figure::new("CPU time of all five", "% of a core", cpu[0]);
+    section.add(figure.against(cpu[1]).goal(Goal::AtMost(0.5)));
     let figure = Figure::new("memory of the largest", "MiB", memory[0]);
     section.add(figure.against(memory[1]).goal(Goal::AtMost(10.0)));
     Ok(section)
@@ -200,25 +201,25 @@ async fn events(serf: &Path, count: usize) -> anyhow::Result<Section> {
     Ok(section)
 }
 
-async fn deaths(serf: &Path, count: usize) -> anyhow::Result<Section> {
+async fn crashes(serf: &Path, count: usize) -> anyhow::Result<Section> {
     let mut section = Section::new("one of five members is killed", "Serf, local profile");
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..count {
         ours.push(Group::ours().await?.kill().await? / 1e3);
         theirs.push(Group::serf(serf).await?.kill().await? / 1e3);
     }
-    let what = format!("until all others know, median of {count}");
+    let what = format!("until all others detect it, median of {count}");
     let figure = Figure::new(what, "s", Spread::of(ours).median);
     section.add(figure.against(Spread::of(theirs).median).goal(Goal::AtMost(2.0)));
     Ok(section)
 }
 
-/// Publishes a rumour in a simulated group in which a message takes as long as a round. Returns the
-/// rounds until the last member learned it, and the number of messages for each member.
+/// Publishes a rumor in a simulated group in which a message takes as long as a round. Returns the
+/// rounds until the last member learned it, and the number of messages per member.
 fn simulate(nodes: u64, seed: u64) -> anyhow::Result<(f64, f64)> {
     let member = |id| {
         let address = format!("node-{id}").into();
-        MemberId { node: NodeId(id), address, start: 1, renewal: 0 }
+        MemberId { node: NodeId(id), address, started_ms: 1, rejoins: 0 }
     };
     let members = (1..=nodes).map(member).collect::<Vec<_>>();
     let config = Config { round: Duration::from_millis(1), ..Config::default() };
@@ -227,7 +228,7 @@ fn simulate(nodes: u64, seed: u64) -> anyhow::Result<(f64, f64)> {
         Gossip::new(config, me, BTreeMap::new(), seed).with_members(&members)
     });
     group.run_until(Duration::ZERO, |_, _| ());
-    group.request(NodeId(1), Request::Publish(RequestId(1), None, "rumour".into()));
+    group.request(NodeId(1), Request::Publish(RequestId(1), None, "rumor".into()));
     let (mut last, mut messages) = (Duration::ZERO, 0);
     group.run_until(Duration::from_secs(3), |_, step| {
         for notification in step.notifications {
@@ -238,8 +239,8 @@ fn simulate(nodes: u64, seed: u64) -> anyhow::Result<(f64, f64)> {
             }
         }
     });
-    let all = group.nodes().all(|(_, gossip)| gossip.rumours().count() == 1);
-    ensure!(all, "a rumour did not reach everyone");
+    let all = group.nodes().all(|(_, gossip)| gossip.rumors().count() == 1);
+    ensure!(all, "a rumor did not reach everyone");
     Ok((last.as_secs_f64() * 1e3, f64::from(messages) / nodes as f64))
 }
 
@@ -253,7 +254,7 @@ fn rounds(runs: u64) -> anyhow::Result<Section> {
         let figure = Figure::new(format!("{nodes} members"), "rounds", spread.median);
         section.add(figure.against(expected).goal(Goal::RatioAtMost(1.2)));
         let messages = Spread::of(all.iter().map(|(_, messages)| *messages)).median;
-        section.add(Figure::new(format!("{nodes} members"), "messages for each", messages));
+        section.add(Figure::new(format!("{nodes} members"), "messages per member", messages));
     }
     Ok(section)
 }
@@ -266,7 +267,7 @@ fn main() -> ExitCode {
             Part::Rounds => rounds(count as u64),
             Part::Idle => idle(&serf, Duration::from_secs(length)).await,
             Part::Events => events(&serf, count).await,
-            Part::Deaths => deaths(&serf, count.div_ceil(10)).await,
+            Part::Crashes => crashes(&serf, count.div_ceil(10)).await,
         };
         Ok(vec![section?])
     }))

@@ -1,20 +1,23 @@
-//! Gossip: every member learns everything in the end, without a leader.
+//! Gossip: every update eventually reaches every member, without a leader.
 //!
-//! - `membership`: who is alive, by SWIM.
-//! - `spreading`: a rumour reaches everyone in about log₂ n + ln n rounds. The rule is the one of
-//!   the document: forward each arriving rumour to one random member; when it is a repetition, stop
-//!   with the probability 1/k. Here a node that has not stopped also forwards once a round, without
-//!   which a single copy would wander through the network.
-//! - Anti-entropy (Demers et al., 1987): each second a node compares what it knows with a random
-//!   member. This repairs what rumours miss, also after a cut or a restart.
-//! - `store`: the newest rumours. Those with a key form a replicated map in which the last writer
-//!   wins. A deleted key remains as a tombstone.
+//! - `membership`: failure detection by SWIM (Das, Gupta and Motivala, 2002).
+//! - `rumor_mongering` (Demers et al., *Epidemic Algorithms for Replicated Database Maintenance*,
+//!   1987, section 1.4): a rumor reaches all members in about log₂ n + ln n rounds. The rule comes
+//!   from the course document (`docs/origin.md`): a node forwards each rumor that it receives to
+//!   one random member, and on a duplicate it loses interest with probability 1/k. Here a node also
+//!   forwards each hot rumor once per round, because otherwise a single copy would do a random
+//!   walk.
+//! - Anti-entropy (section 1.3 of the same paper): once per second a node compares its checksum
+//!   with that of a random member, and they resolve any difference by push-pull. This delivers the
+//!   updates that rumor mongering missed, also after a partition or a restart.
+//! - `store`: the newest rumors. Those with a key form a last-writer-wins map. A deleted key
+//!   remains as a tombstone, which the paper calls a death certificate.
 //!
-//! All live members that can reach each other know the same in the end. Until then a reader may see
-//! an old value, and of two writes at the same time one is lost everywhere.
+//! The group is eventually consistent: all live members that can reach each other converge. Until
+//! then a read may be stale, and of two concurrent writes one is lost everywhere.
 
 mod membership;
-mod spreading;
+mod rumor_mongering;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,36 +38,37 @@ use serde::{Deserialize, Serialize};
 
 pub use self::membership::MemberId;
 use self::membership::Membership;
-use self::spreading::Spreading;
-pub use self::spreading::{Forwarded, Reached, Report, Spread};
+use self::rumor_mongering::RumorMongering;
+pub use self::rumor_mongering::{ForwardedRumor, Receipt, Report, Spread};
 use self::store::Store;
-pub use self::store::{Rumour, Version};
+pub use self::store::{Rumor, Version};
 
-/// The most rumours without a key. A new one replaces the oldest.
+/// The maximum number of rumors without a key. A new one replaces the oldest.
 pub const STORE_LIMIT: usize = 1_000;
-/// A node that knows so many keys, with the deleted ones, creates no more. It still accepts those
+/// A node with this many keys, including deleted ones, creates no more. It still accepts those
 /// that others have created meanwhile, because their writes were acknowledged.
 pub const MAP_LIMIT: usize = 1_000;
-/// The most bytes of a text.
+/// The maximum length of a text, in bytes.
 pub const TEXT_LIMIT: usize = 1_024;
-/// The most bytes of a key.
+/// The maximum length of a key, in bytes.
 pub const KEY_LIMIT: usize = 256;
-/// The most rumours in one message.
-const PAGE_LIMIT: usize = 256;
-/// Between two looks for missing members, two comparisons, and two probes.
-const TICK: Duration = Duration::from_secs(1);
-/// The same while a node is alone.
-const TICK_ALONE: Duration = Duration::from_millis(100);
+/// The maximum number of rumors per message.
+const BATCH_LIMIT: usize = 256;
+/// SWIM's protocol period: the interval between pings, and here also between announcements and
+/// between anti-entropy exchanges.
+const PROTOCOL_PERIOD: Duration = Duration::from_secs(1);
+/// The interval between announcements while a node knows no live member.
+const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The most texts in a view.
+/// The maximum number of texts in a view.
 const LATEST_LIMIT: usize = 5;
 
 /// The settings of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// A node that receives a rumour again stops spreading it with the probability 1/k.
+    /// A node that receives a duplicate loses interest in the rumor with probability 1/k.
     pub k: NonZeroU32,
-    /// Between two forwards of a rumour by the same node.
+    /// The length of a round: a node forwards each hot rumor once per round.
     pub round: Duration,
 }
 
@@ -77,41 +81,41 @@ impl Default for Config {
 /// A message between members.
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Message {
-    /// Who is alive: a packet of SWIM.
+    /// A SWIM packet, such as a ping, a ping-req or an ack.
     Membership {
         /// In the format of `foca`.
         packet: Bytes,
     },
-    /// The sender suspects the receiver to be down.
-    Suspicion {
+    /// The sender suspects that the receiver has failed.
+    Suspect {
         /// The identity of the receiver.
         member: MemberId,
-        /// Its incarnation, which it increments to object.
+        /// Its incarnation number, which it increments to refute the suspicion.
         incarnation: u16,
     },
-    /// Rumours that spread.
-    Rumours {
+    /// Rumor mongering: pushes hot rumors.
+    Rumors {
         /// 256 at most.
-        rumours: Vec<Forwarded>,
+        rumors: Vec<ForwardedRumor>,
     },
-    /// Asks whether the receiver knows the same.
-    Compare {
-        /// The hash of all versions that the sender knows.
-        hash: u64,
+    /// Anti-entropy, step 1: the receiver compares the checksum with its own.
+    Checksum {
+        /// The checksum of the sender's store.
+        checksum: u64,
     },
-    /// The receiver does not know the same.
+    /// Anti-entropy, step 2: the checksums differ.
     Versions {
-        /// All versions that the sender knows.
+        /// All versions in the sender's store.
         versions: Vec<Version>,
     },
-    /// Completes what another node knows.
-    Repair {
-        /// What the receiver lacks, 256 rumours at most.
-        rumours: Vec<Rumour>,
-        /// What the sender lacks.
+    /// Anti-entropy, step 3: resolves the difference in both directions.
+    PushPull {
+        /// Push: the rumors that the receiver lacks, 256 at most.
+        rumors: Vec<Rumor>,
+        /// Pull: the versions that the sender lacks.
         wanted: Vec<Version>,
     },
-    /// Tells the author of a rumour how it reached the sender.
+    /// Reports to the author of a rumor how it reached the sender.
     Report(Report),
 }
 
@@ -119,11 +123,11 @@ impl Debug for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Membership { packet } => write!(f, "Membership({} bytes)", packet.len()),
-            Self::Suspicion { incarnation, .. } => write!(f, "Suspicion({incarnation})"),
-            Self::Rumours { rumours } => write!(f, "Rumours{rumours:?}"),
-            Self::Compare { hash } => write!(f, "Compare({hash:016x})"),
+            Self::Suspect { incarnation, .. } => write!(f, "Suspect({incarnation})"),
+            Self::Rumors { rumors } => write!(f, "Rumors{rumors:?}"),
+            Self::Checksum { checksum } => write!(f, "Checksum({checksum:016x})"),
             Self::Versions { versions } => write!(f, "Versions{versions:?}"),
-            Self::Repair { rumours, wanted } => write!(f, "Repair{rumours:?}, wants {wanted:?}"),
+            Self::PushPull { rumors, wanted } => write!(f, "PushPull{rumors:?}, wants {wanted:?}"),
             Self::Report(report) => report.fmt(f),
         }
     }
@@ -132,18 +136,18 @@ impl Debug for Message {
 /// The timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Looks for missing members, and compares.
-    Tick,
-    /// Compares what is known with a random member.
-    Compare,
-    /// Forwards the rumours that spread.
+    /// Starts the next protocol period.
+    Period,
+    /// Starts anti-entropy with a random member.
+    AntiEntropy,
+    /// Forwards the hot rumors.
     Round,
-    /// Answers the author of a rumour although some members have not reported.
-    Reports(Version),
+    /// Responds to the caller that published a rumor, although some members have not reported.
+    ReportTimeout(Version),
     /// A timer of SWIM.
     Membership(u64),
-    /// Sends news about members.
-    News,
+    /// Disseminates pending membership updates.
+    Disseminate,
 }
 
 /// A request of a local caller.
@@ -155,8 +159,8 @@ pub enum Request {
     Delete(RequestId, Arc<str>),
     /// Reads the keys that begin with a prefix.
     Read(RequestId, Arc<str>),
-    /// The caller does not wait any more.
-    Forget(RequestId),
+    /// The caller has stopped waiting.
+    Cancel(RequestId),
 }
 
 /// A notification for a local caller.
@@ -168,14 +172,14 @@ pub enum Notification {
     Up(NodeId),
     /// A member is down.
     Down(NodeId),
-    /// A rumour that is new to this node.
-    Learned(Rumour),
-    /// A rumour has reached all members, or time is up.
+    /// A rumor that is new to this node.
+    Learned(Rumor),
+    /// A rumor has reached all members, or the wait for reports has timed out.
     Published(RequestId, Spread),
-    /// A write has changed nothing.
+    /// A write was rejected, and has changed nothing.
     Rejected(RequestId, Rejection),
-    /// What was read.
-    Read(RequestId, Vec<Rumour>),
+    /// The result of a read.
+    Read(RequestId, Vec<Rumor>),
 }
 
 /// Why a node rejects a write.
@@ -189,24 +193,25 @@ pub enum Rejection {
     ClockExhausted,
 }
 
-/// What observers see.
+/// The state that observers see.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct View {
-    /// All members, with this node.
+    /// All members, including this node.
     pub members: BTreeMap<NodeId, MemberView>,
-    /// The number of rumours without a key.
-    pub rumours: usize,
+    /// The number of rumors without a key.
+    pub rumors: usize,
     /// The number of keys with a value.
     pub keys: usize,
     /// The number of deleted keys.
     pub tombstones: usize,
-    /// The hash of all versions, in hexadecimal. Members with the same hash know the same.
-    pub hash: String,
-    /// The latest version.
+    /// The checksum of all versions, in hexadecimal. Members with equal checksums have equal
+    /// stores.
+    pub checksum: String,
+    /// The logical clock: the greatest timestamp that this node has seen.
     pub clock: u64,
     /// The newest texts.
-    pub latest: Vec<Rumour>,
-    /// How the latest rumour of this node spread.
+    pub latest: Vec<Rumor>,
+    /// How the latest rumor of this node spread.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
 }
@@ -225,10 +230,10 @@ pub struct Gossip {
     config: Config,
     random: StdRng,
     membership: Membership,
-    spreading: Spreading,
+    mongering: RumorMongering,
     store: Store,
-    /// The Lamport clock. It begins with the time of the start, so that a restarted node does not
-    /// repeat its versions.
+    /// The Lamport clock. It begins at the start time of the process, so that a restarted node does
+    /// not repeat its versions.
     clock: u64,
 }
 
@@ -244,48 +249,48 @@ impl Gossip {
         let mut random = StdRng::seed_from_u64(seed);
         Self {
             config,
-            clock: me.start,
-            spreading: Spreading::new(me.node),
+            clock: me.started_ms,
+            mongering: RumorMongering::new(me.node),
             membership: Membership::new(me, seeds, random.random()),
             random,
             store: Store::default(),
         }
     }
 
-    /// Takes these members for alive without asking them, so that a simulation can begin with a
+    /// Adds these members as alive without a join, so that a simulation can begin with a
     /// large group.
     #[must_use]
     pub fn with_members(mut self, members: &[MemberId]) -> Self {
-        self.membership.assume(members, &mut Outbox::default());
+        self.membership.add_alive(members, &mut Outbox::default());
         self
     }
 
-    /// All rumours that this node knows, with the tombstones.
-    pub fn rumours(&self) -> impl Iterator<Item = &Rumour> {
+    /// All rumors that this node stores, including tombstones.
+    pub fn rumors(&self) -> impl Iterator<Item = &Rumor> {
         self.store.texts().chain(self.store.entries())
     }
 
     fn versions(&self) -> impl Iterator<Item = Version> {
-        self.rumours().map(|rumour| rumour.version)
+        self.rumors().map(|rumor| rumor.version)
     }
 
-    /// The same for the same versions in any order.
-    fn hash(&self) -> u64 {
-        self.versions().fold(0, |hash, Version(time, node)| {
+    /// Returns a checksum of all versions that does not depend on their order.
+    fn checksum(&self) -> u64 {
+        self.versions().fold(0, |checksum, Version { time, author }| {
             // The finaliser of SplitMix64.
-            let mut bits = time.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ node.0;
+            let mut bits = time.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ author.0;
             bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
             bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-            hash ^ bits ^ (bits >> 31)
+            checksum ^ bits ^ (bits >> 31)
         })
     }
 
-    /// Returns false if the rumour is not new.
-    fn learn(&mut self, rumour: &Rumour, out: &mut Outbox<Self>) -> bool {
-        let is_new = self.store.insert(rumour.clone());
+    /// Returns false if the rumor is not new.
+    fn learn(&mut self, rumor: &Rumor, out: &mut Outbox<Self>) -> bool {
+        let is_new = self.store.insert(rumor.clone());
         if is_new {
-            self.clock = self.clock.max(rumour.version.0);
-            out.notify(Notification::Learned(rumour.clone()));
+            self.clock = self.clock.max(rumor.version.time);
+            out.notify(Notification::Learned(rumor.clone()));
         }
         is_new
     }
@@ -300,11 +305,11 @@ impl Gossip {
                 let found = self.store.with_prefix(&prefix).cloned().collect();
                 out.notify(Notification::Read(request_id, found));
             }
-            Request::Forget(_) => (),
+            Request::Cancel(_) => (),
         }
     }
 
-    /// Spreads a text, or without one a tombstone.
+    /// Spreads a text, or a tombstone if `text` is `None`.
     fn write(
         &mut self,
         now: Duration,
@@ -325,136 +330,136 @@ impl Gossip {
         let Some(next) = self.clock.checked_add(1) else {
             return out.notify(Notification::Rejected(request_id, Rejection::ClockExhausted));
         };
-        // The time of day orders writes whose authors cannot hear each other.
-        let time = self.membership.me().start + now.as_millis() as u64;
+        // The wall clock orders writes whose authors are partitioned from each other.
+        let time = self.membership.me().started_ms + now.as_millis() as u64;
         let me = self.membership.me().node;
-        let version = Version(time.max(next), me);
-        let rumour = Rumour { version, key, text: text.unwrap_or_default(), deleted };
-        self.spreading.publish(now, request_id, version, out);
-        self.receive_rumours(now, me, vec![Forwarded { rumour, round: 0 }], out);
+        let version = Version { time: time.max(next), author: me };
+        let rumor = Rumor { version, key, text: text.unwrap_or_default(), deleted };
+        self.mongering.publish(now, request_id, version, out);
+        self.receive_rumors(now, me, vec![ForwardedRumor { rumor, round: 0 }], out);
     }
 
-    /// Forwards new rumours to one member at once, and again in the next rounds.
-    fn receive_rumours(
+    /// Forwards new rumors to one member at once, and again in the next rounds.
+    fn receive_rumors(
         &mut self,
         now: Duration,
         from: NodeId,
-        rumours: Vec<Forwarded>,
+        rumors: Vec<ForwardedRumor>,
         out: &mut Outbox<Self>,
     ) {
         let mut new = Vec::new();
-        for Forwarded { rumour, round } in rumours {
-            if self.learn(&rumour, out) {
-                new.push((rumour.version, round));
+        for ForwardedRumor { rumor, round } in rumors {
+            if self.learn(&rumor, out) {
+                new.push((rumor.version, round));
             } else {
-                let stops = self.random.random_ratio(1, self.config.k.get());
-                self.spreading.repeat(now, rumour.version, stops, out);
+                let loses_interest = self.random.random_ratio(1, self.config.k.get());
+                self.mongering.on_duplicate(now, rumor.version, loses_interest, out);
             }
         }
-        if self.spreading.is_idle() && !new.is_empty() {
+        if self.mongering.is_idle() && !new.is_empty() {
             out.arm(Timer::Round, self.config.round);
         }
         for (version, round) in &new {
-            self.spreading.begin(now, from, *version, *round);
+            self.mongering.add_hot(now, from, *version, *round);
         }
         self.forward(new.into_iter().map(|(version, _)| version), out);
     }
 
     fn next_round(&mut self, now: Duration, out: &mut Outbox<Self>) {
-        for versions in self.spreading.next_round() {
+        for versions in self.mongering.next_round() {
             self.forward(versions.into_iter(), out);
         }
-        self.spreading.stop_old(now, out);
-        if !self.spreading.is_idle() {
+        self.mongering.expire_hot(now, out);
+        if !self.mongering.is_idle() {
             out.arm(Timer::Round, self.config.round);
         }
     }
 
-    /// Sends rumours to one member.
+    /// Sends rumors to one member.
     fn forward(&mut self, versions: impl Iterator<Item = Version>, out: &mut Outbox<Self>) {
-        let mut versions = versions.take(PAGE_LIMIT).peekable();
+        let mut versions = versions.take(BATCH_LIMIT).peekable();
         if versions.peek().is_none() {
             return;
         }
-        let Some(to) = self.spreading.next_member(&self.membership, &mut self.random) else {
+        let Some(to) = self.mongering.next_member(&self.membership, &mut self.random) else {
             return;
         };
-        let rumours = versions.filter_map(|version| {
-            // A newer rumour may have replaced it.
-            let rumour = self.store.get(version)?.clone();
-            Some(Forwarded { round: self.spreading.forward(version)?, rumour })
+        let rumors = versions.filter_map(|version| {
+            // A newer rumor may have replaced it.
+            let rumor = self.store.get(version)?.clone();
+            Some(ForwardedRumor { round: self.mongering.forward(version)?, rumor })
         });
-        out.send(to, Message::Rumours { rumours: rumours.collect() });
+        out.send(to, Message::Rumors { rumors: rumors.collect() });
     }
 
-    fn compare(&mut self, out: &mut Outbox<Self>) {
+    fn start_anti_entropy(&mut self, out: &mut Outbox<Self>) {
         if let Some(member) = self.membership.active().choose(&mut self.random) {
-            out.send(member, Message::Compare { hash: self.hash() });
+            out.send(member, Message::Checksum { checksum: self.checksum() });
         }
     }
 
-    /// Sends what the other node lacks, and asks for what this node lacks.
-    fn repair(&self, other: NodeId, theirs: Vec<Version>, out: &mut Outbox<Self>) {
+    /// Pushes the rumors that the other node lacks, and pulls those that this node lacks.
+    fn resolve_difference(&self, other: NodeId, theirs: Vec<Version>, out: &mut Outbox<Self>) {
         let theirs = theirs.into_iter().collect::<BTreeSet<_>>();
         let mine = self.versions().collect::<BTreeSet<_>>();
-        // The newest come first: a page of old ones may hold only what the receiver has replaced,
+        // The newest come first: a batch of old ones may hold only what the receiver has replaced,
         // and would be sent again for ever.
-        let page = |has: &BTreeSet<Version>, lacks: &BTreeSet<Version>| {
+        let batch = |has: &BTreeSet<Version>, lacks: &BTreeSet<Version>| {
             let missing = has.iter().rev().filter(|version| !lacks.contains(version));
-            missing.take(PAGE_LIMIT).copied().collect::<Vec<_>>()
+            missing.take(BATCH_LIMIT).copied().collect::<Vec<_>>()
         };
-        // Watchers see each page in the order of its versions.
-        let lacking = page(&mine, &theirs).into_iter().rev();
+        // Watchers see each batch in the order of its versions.
+        let lacking = batch(&mine, &theirs).into_iter().rev();
         let lacking = lacking.filter_map(|version| self.store.get(version).cloned()).collect();
-        let wanted = page(&theirs, &mine).into_iter().rev().collect();
-        out.send(other, Message::Repair { rumours: lacking, wanted });
+        let wanted = batch(&theirs, &mine).into_iter().rev().collect();
+        out.send(other, Message::PushPull { rumors: lacking, wanted });
     }
 
-    fn receive_repair(
+    fn receive_push_pull(
         &mut self,
         from: NodeId,
-        rumours: Vec<Rumour>,
+        rumors: Vec<Rumor>,
         wanted: Vec<Version>,
         out: &mut Outbox<Self>,
     ) {
-        let found = wanted.into_iter().take(PAGE_LIMIT);
+        let found = wanted.into_iter().take(BATCH_LIMIT);
         let found =
             found.filter_map(|version| self.store.get(version).cloned()).collect::<Vec<_>>();
         if !found.is_empty() {
-            out.send(from, Message::Repair { rumours: found, wanted: Vec::new() });
+            out.send(from, Message::PushPull { rumors: found, wanted: Vec::new() });
         }
-        let learned = rumours.iter().filter(|rumour| self.learn(rumour, out)).count();
+        let learned = rumors.iter().filter(|rumor| self.learn(rumor, out)).count();
         if learned > 0 {
             // There may be more than fits into one message.
-            out.send(from, Message::Compare { hash: self.hash() });
+            out.send(from, Message::Checksum { checksum: self.checksum() });
         }
     }
 
     fn receive(&mut self, now: Duration, from: NodeId, message: Message, out: &mut Outbox<Self>) {
         match message {
             Message::Membership { packet } => self.membership.receive(&packet, out),
-            Message::Suspicion { member, incarnation } => {
-                self.membership.object(member, incarnation, out);
+            Message::Suspect { member, incarnation } => {
+                self.membership.refute(member, incarnation, out);
             }
-            Message::Rumours { rumours } => self.receive_rumours(now, from, rumours, out),
-            Message::Compare { hash } if hash == self.hash() => (),
-            Message::Compare { .. } => {
+            Message::Rumors { rumors } => self.receive_rumors(now, from, rumors, out),
+            Message::Checksum { checksum } if checksum == self.checksum() => (),
+            Message::Checksum { .. } => {
                 out.send(from, Message::Versions { versions: self.versions().collect() });
             }
-            Message::Versions { versions } => self.repair(from, versions, out),
-            Message::Repair { rumours, wanted } => {
-                self.receive_repair(from, rumours, wanted, out);
+            Message::Versions { versions } => self.resolve_difference(from, versions, out),
+            Message::PushPull { rumors, wanted } => {
+                self.receive_push_pull(from, rumors, wanted, out);
             }
-            Message::Report(report) => self.spreading.receive_report(now, from, report, out),
+            Message::Report(report) => self.mongering.receive_report(now, from, report, out),
         }
     }
 
-    fn tick(&mut self, out: &mut Outbox<Self>) {
-        self.membership.warn_suspects(out);
-        self.membership.find_members(&mut self.random, out);
-        self.compare(out);
+    fn start_period(&mut self, out: &mut Outbox<Self>) {
+        self.membership.notify_suspects(out);
+        self.membership.announce(&mut self.random, out);
+        self.start_anti_entropy(out);
         let is_alone = self.membership.active().next().is_none();
-        out.arm(Timer::Tick, if is_alone { TICK_ALONE } else { TICK });
+        out.arm(Timer::Period, if is_alone { JOIN_INTERVAL } else { PROTOCOL_PERIOD });
     }
 }
 
@@ -467,16 +472,16 @@ impl Protocol for Gossip {
     type View = View;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
-        self.spreading.members = self.membership.len();
+        self.mongering.members = self.membership.len();
         match input {
-            Input::Start | Input::Timeout(Timer::Tick) => self.tick(out),
+            Input::Start | Input::Timeout(Timer::Period) => self.start_period(out),
             Input::Message(from, message) => self.receive(now, from, message, out),
             Input::Unreachable(node) => self.membership.suspect(node, out),
-            Input::Timeout(Timer::Compare) => self.compare(out),
+            Input::Timeout(Timer::AntiEntropy) => self.start_anti_entropy(out),
             Input::Timeout(Timer::Round) => self.next_round(now, out),
-            Input::Timeout(Timer::Reports(version)) => self.spreading.answer(version, out),
-            Input::Timeout(Timer::Membership(number)) => self.membership.time_out(number, out),
-            Input::Timeout(Timer::News) => self.membership.send_news(out),
+            Input::Timeout(Timer::ReportTimeout(version)) => self.mongering.respond(version, out),
+            Input::Timeout(Timer::Membership(number)) => self.membership.on_timeout(number, out),
+            Input::Timeout(Timer::Disseminate) => self.membership.disseminate(out),
             Input::Request(request) => self.request(now, request, out),
         }
     }
@@ -488,13 +493,13 @@ impl Protocol for Gossip {
         let tombstones = self.store.entries().filter(|entry| entry.deleted).count();
         View {
             members: members.collect(),
-            rumours: self.store.texts().len(),
+            rumors: self.store.texts().len(),
             keys: self.store.entries().len() - tombstones,
             tombstones,
-            hash: format!("{:016x}", self.hash()),
+            checksum: format!("{:016x}", self.checksum()),
             clock: self.clock,
             latest: self.store.texts().rev().take(LATEST_LIMIT).cloned().collect(),
-            spread: self.spreading.latest().cloned(),
+            spread: self.mongering.latest().cloned(),
         }
     }
 }

@@ -1,11 +1,12 @@
 //! Membership by SWIM (Das, Gupta and Motivala, 2002), which the crate `foca` implements.
 //!
-//! Each node probes one member at a time, directly and then through others. A member that does not
-//! answer is suspected, and is declared down unless it objects in time. A node that was declared
-//! down by mistake, for example while it was paused, returns with a new identity.
+//! In each protocol period a node pings one member, first directly and then through other members
+//! (ping-req, section 3.1). A member that sends no ack is suspected, and is declared down unless it
+//! refutes the suspicion in time (section 4.2). A node that was declared down by mistake, for
+//! example while it was paused, rejoins with a new identity.
 //!
-//! A node that has lost all others is probably cut off itself. It starts over, or it would spread
-//! that they are dead when it returns.
+//! A node that sees all others as down is probably partitioned itself. It resets its SWIM state,
+//! because it would otherwise disseminate these false failures when the partition heals.
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -21,21 +22,21 @@ use rand10::rngs::StdRng;
 use rand10::seq::IteratorRandom as _;
 use serde::{Deserialize, Serialize};
 
-use crate::{Gossip, Message, Notification, TICK, Timer};
+use crate::{Gossip, Message, Notification, PROTOCOL_PERIOD, Timer};
 
-/// How long a probed member may take before others are asked to probe it too.
-const ROUND_TRIP: Duration = Duration::from_millis(100);
-/// How long a suspected member has to object.
-const SUSPICION: Duration = Duration::from_secs(1);
-/// Between two messages with news about members, while there are any.
-const NEWS: Duration = Duration::from_millis(50);
-/// How many members that are down are looked for at once.
+/// The time to wait for an ack before other members get a ping-req.
+const PING_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a suspected member has to refute the suspicion.
+const SUSPICION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval between messages with membership updates, while any are pending.
+const DISSEMINATION_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of down members that receive an announcement per protocol period.
 const ANNOUNCEMENTS: usize = 3;
-/// A member that has been down for so long is forgotten.
-const FORGET: Duration = Duration::from_secs(60 * 60);
+/// A member that has been down for this long is removed from the list.
+const REMOVE_DOWN_AFTER: Duration = Duration::from_secs(60 * 60);
 
-/// The identity of a process. If two have the same node id, the greater `renewal` and then the
-/// later `start` wins.
+/// The identity of a process. If two have the same node id, the greater `rejoins` and then the
+/// later `started_ms` wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberId {
     /// The node.
@@ -43,9 +44,9 @@ pub struct MemberId {
     /// Where others reach it.
     pub address: Arc<str>,
     /// When the process started, in milliseconds since 1970.
-    pub start: u64,
-    /// How often it was declared down by mistake.
-    pub renewal: u32,
+    pub started_ms: u64,
+    /// How often it has rejoined after it was declared down by mistake.
+    pub rejoins: u32,
 }
 
 impl Identity for MemberId {
@@ -56,11 +57,11 @@ impl Identity for MemberId {
     }
 
     fn renew(&self) -> Option<Self> {
-        Some(Self { renewal: self.renewal.checked_add(1)?, ..self.clone() })
+        Some(Self { rejoins: self.rejoins.checked_add(1)?, ..self.clone() })
     }
 
     fn win_addr_conflict(&self, other: &Self) -> bool {
-        (self.renewal, self.start) > (other.renewal, other.start)
+        (self.rejoins, self.started_ms) > (other.rejoins, other.started_ms)
     }
 }
 
@@ -68,24 +69,24 @@ type Swim = Foca<MemberId, PostcardCodec, StdRng, NoCustomBroadcast>;
 
 pub(crate) struct Membership {
     swim: Swim,
-    /// Where others may be, whether SWIM knows them or not.
+    /// The seed nodes: members to contact, whether SWIM knows them or not.
     seeds: BTreeMap<NodeId, MemberId>,
     state: DriverState,
-    /// Whether [`Timer::News`] is armed.
-    has_news: bool,
+    /// Whether [`Timer::Disseminate`] is armed.
+    is_disseminating: bool,
 }
 
 fn new_swim(me: MemberId, seed: u64) -> Swim {
     let config = foca::Config {
-        probe_period: TICK,
-        probe_rtt: ROUND_TRIP,
+        probe_period: PROTOCOL_PERIOD,
+        probe_rtt: PING_TIMEOUT,
         num_indirect_probes: const { NonZeroUsize::new(3).expect("not zero") },
         max_transmissions: const { NonZeroU8::new(30).expect("not zero") },
-        suspect_to_down_after: SUSPICION,
-        remove_down_after: Some(FORGET),
+        suspect_to_down_after: SUSPICION_TIMEOUT,
+        remove_down_after: Some(REMOVE_DOWN_AFTER),
         max_packet_size: const { NonZeroUsize::new(32 << 10).expect("not zero") },
         notify_down_members: true,
-        // An idle node wakes up as rarely as possible: see `find_members` and `send_news`.
+        // An idle node wakes up as rarely as possible: see `announce` and `disseminate`.
         periodic_announce: None,
         periodic_announce_to_down_members: None,
         periodic_gossip: None,
@@ -101,18 +102,21 @@ struct DriverState {
     /// `foca` ignores timers with another token than the latest.
     token: foca::TimerToken,
     addresses: BTreeMap<NodeId, Arc<str>>,
-    has_lost_all: bool,
+    is_isolated: bool,
 }
 
 /// Performs the effects of `foca`.
-struct Runtime<'a>(&'a mut Outbox<Gossip>, &'a mut DriverState);
+struct Runtime<'a> {
+    out: &'a mut Outbox<Gossip>,
+    state: &'a mut DriverState,
+}
 
 impl Runtime<'_> {
     /// Reports the address of a node before the first message to it.
     fn learn_address(&mut self, id: &MemberId) {
-        if self.1.addresses.get(&id.node) != Some(&id.address) {
-            self.1.addresses.insert(id.node, id.address.clone());
-            self.0.notify(Notification::Address(id.node, id.address.clone()));
+        if self.state.addresses.get(&id.node) != Some(&id.address) {
+            self.state.addresses.insert(id.node, id.address.clone());
+            self.out.notify(Notification::Address(id.node, id.address.clone()));
         }
     }
 }
@@ -122,33 +126,33 @@ impl foca::Runtime<MemberId> for Runtime<'_> {
         match notification {
             foca::Notification::MemberUp(id) => {
                 self.learn_address(id);
-                self.0.notify(Notification::Up(id.node));
+                self.out.notify(Notification::Up(id.node));
             }
-            foca::Notification::MemberDown(id) => self.0.notify(Notification::Down(id.node)),
+            foca::Notification::MemberDown(id) => self.out.notify(Notification::Down(id.node)),
             foca::Notification::Rename(_, id) => self.learn_address(id),
-            // The first contact: compare at once what both know.
+            // This is the first contact with the group, so anti-entropy starts at once.
             foca::Notification::Active => {
-                self.0.arm(Timer::Compare, Duration::ZERO);
+                self.out.arm(Timer::AntiEntropy, Duration::ZERO);
                 // Together with the probes, so that an idle node wakes up once for both.
-                self.0.arm(Timer::Tick, TICK);
+                self.out.arm(Timer::Period, PROTOCOL_PERIOD);
             }
-            foca::Notification::Idle => self.1.has_lost_all = true,
+            foca::Notification::Idle => self.state.is_isolated = true,
             foca::Notification::Defunct | foca::Notification::Rejoin(_) => (),
         }
     }
 
     fn send_to(&mut self, to: MemberId, data: &[u8]) {
         self.learn_address(&to);
-        self.0.send(to.node, Message::Membership { packet: Bytes::copy_from_slice(data) });
+        self.out.send(to.node, Message::Membership { packet: Bytes::copy_from_slice(data) });
     }
 
     fn submit_after(&mut self, timer: foca::Timer<MemberId>, after: Duration) {
         if let foca::Timer::ProbeRandomMember(token) = timer {
-            self.1.token = token;
+            self.state.token = token;
         }
-        self.1.last_timer += 1;
-        self.1.timers.insert(self.1.last_timer, timer);
-        self.0.arm(Timer::Membership(self.1.last_timer), after);
+        self.state.last_timer += 1;
+        self.state.timers.insert(self.state.last_timer, timer);
+        self.out.arm(Timer::Membership(self.state.last_timer), after);
     }
 }
 
@@ -157,22 +161,22 @@ impl Membership {
         let others = seeds.into_iter().filter(|(node, _)| *node != me.node);
         let seeds = others.map(|(node, address)| {
             // An announcement needs no more of the identity.
-            (node, MemberId { node, address, start: 0, renewal: 0 })
+            (node, MemberId { node, address, started_ms: 0, rejoins: 0 })
         });
         let (seeds, swim) = (seeds.collect(), new_swim(me, seed));
-        Self { swim, seeds, state: DriverState::default(), has_news: false }
+        Self { swim, seeds, state: DriverState::default(), is_disseminating: false }
     }
 
     pub(crate) fn me(&self) -> &MemberId {
         self.swim.identity()
     }
 
-    /// The number of members that are not known to be down, with this node.
+    /// The number of members that are not known to be down, including this node.
     pub(crate) fn len(&self) -> usize {
         self.swim.num_members() + 1
     }
 
-    /// The members that are not known to be down, without this node.
+    /// The members that are not known to be down, excluding this node.
     pub(crate) fn active(&self) -> impl Iterator<Item = NodeId> {
         self.swim.iter_members().map(|member| member.id().node)
     }
@@ -181,7 +185,7 @@ impl Membership {
         self.active().any(|active| active == node)
     }
 
-    /// All known members with their state, without this node.
+    /// All known members with their state, excluding this node.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&MemberId, State)> {
         let is_known = |node| self.swim.iter_membership_state().any(|it| it.id().node == node);
         let seeds = self.seeds.values().filter(move |id| !is_known(id.node));
@@ -190,16 +194,16 @@ impl Membership {
         others.chain(seeds.map(|id| (id, State::Down)))
     }
 
-    /// Takes these members for alive without asking them.
-    pub(crate) fn assume(&mut self, members: &[MemberId], out: &mut Outbox<Gossip>) {
+    /// Adds these members as alive without a join.
+    pub(crate) fn add_alive(&mut self, members: &[MemberId], out: &mut Outbox<Gossip>) {
         let others = members.iter().filter(|member| member.node != self.me().node).cloned();
         let others = others.map(Member::alive).collect::<Vec<_>>();
         self.run(out, |swim, runtime| swim.apply_many(others.into_iter(), false, runtime));
     }
 
     /// Announces this node to some members that are down, so that they find each other when they
-    /// are started and when a network heals.
-    pub(crate) fn find_members(&mut self, random: &mut StdRng, out: &mut Outbox<Gossip>) {
+    /// are started and when a partition heals.
+    pub(crate) fn announce(&mut self, random: &mut StdRng, out: &mut Outbox<Gossip>) {
         let down = self.all().filter(|(_, state)| *state == State::Down);
         let targets = down.map(|(id, _)| id.clone()).sample(random, ANNOUNCEMENTS);
         self.run(out, |swim, runtime| {
@@ -210,16 +214,17 @@ impl Membership {
         });
     }
 
-    /// Tells suspected members, because news about them may not have reached them.
-    pub(crate) fn warn_suspects(&self, out: &mut Outbox<Gossip>) {
+    /// Sends each suspected member its suspicion directly, because dissemination may not reach it
+    /// in time.
+    pub(crate) fn notify_suspects(&self, out: &mut Outbox<Gossip>) {
         for member in self.swim.iter_members().filter(|it| it.state() == State::Suspect) {
             let (member, incarnation) = (member.id().clone(), member.incarnation());
-            out.send(member.node, Message::Suspicion { member, incarnation });
+            out.send(member.node, Message::Suspect { member, incarnation });
         }
     }
 
-    /// Objects to a suspicion.
-    pub(crate) fn object(&mut self, id: MemberId, incarnation: u16, out: &mut Outbox<Gossip>) {
+    /// Refutes a suspicion of this node.
+    pub(crate) fn refute(&mut self, id: MemberId, incarnation: u16, out: &mut Outbox<Gossip>) {
         if id == *self.me() {
             let suspicion = Member::new(id, incarnation, State::Suspect);
             self.run(out, |swim, runtime| swim.apply_many(iter::once(suspicion), true, runtime));
@@ -230,14 +235,15 @@ impl Membership {
         self.run(out, |swim, runtime| swim.handle_data(packet, runtime));
     }
 
-    pub(crate) fn send_news(&mut self, out: &mut Outbox<Gossip>) {
-        self.has_news = false;
+    pub(crate) fn disseminate(&mut self, out: &mut Outbox<Gossip>) {
+        self.is_disseminating = false;
         self.run(out, |swim, runtime| swim.gossip(runtime));
     }
 
-    pub(crate) fn time_out(&mut self, number: u64, out: &mut Outbox<Gossip>) {
+    pub(crate) fn on_timeout(&mut self, number: u64, out: &mut Outbox<Gossip>) {
         let Some(timer) = self.state.timers.remove(&number) else { return };
-        // foca 2.0.0 tells a member that it is down even if it has objected in time.
+        // foca 2.0.0 notifies a member that it is down even if it has refuted the suspicion in
+        // time.
         if let foca::Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer
             && !self
                 .swim
@@ -260,7 +266,7 @@ impl Membership {
         let token = self.state.token;
         let timer = foca::Timer::ChangeSuspectToDown { member_id, incarnation, token };
         self.run(out, |swim, runtime| {
-            runtime.submit_after(timer, SUSPICION);
+            runtime.submit_after(timer, SUSPICION_TIMEOUT);
             swim.apply_many(iter::once(suspect), true, runtime)
         });
     }
@@ -270,17 +276,17 @@ impl Membership {
         out: &mut Outbox<Gossip>,
         action: impl FnOnce(&mut Swim, &mut Runtime<'_>) -> Result<(), foca::Error>,
     ) {
-        // An error means that a packet is malformed or outdated: as good as lost.
-        let _ = action(&mut self.swim, &mut Runtime(out, &mut self.state));
-        if std::mem::take(&mut self.state.has_lost_all) {
+        // An error means that a packet is malformed or outdated. It is treated as lost.
+        let _ = action(&mut self.swim, &mut Runtime { out, state: &mut self.state });
+        if std::mem::take(&mut self.state.is_isolated) {
             let lost = self.all().map(|(id, _)| (id.node, id.clone())).collect::<Vec<_>>();
             self.seeds.extend(lost);
             self.state.timers.clear();
             self.swim = new_swim(self.me().clone(), self.state.last_timer);
         }
-        if !self.has_news && self.swim.updates_backlog() > 0 {
-            self.has_news = true;
-            out.arm(Timer::News, NEWS);
+        if !self.is_disseminating && self.swim.updates_backlog() > 0 {
+            self.is_disseminating = true;
+            out.arm(Timer::Disseminate, DISSEMINATION_INTERVAL);
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Spreads rumours, and measures how they spread.
+//! Rumor mongering (Demers et al., 1987, section 1.4), and the measurement of how a rumor spreads.
 //!
-//! Each node tells the author when it learned a rumour and how often it forwarded it, once it has
-//! stopped to do so. Times are measured by the clock of the author.
+//! A rumor is *hot* at a node from its arrival until the node loses interest in it. The node then
+//! reports to the author when it received the rumor and how often it forwarded it. Times are
+//! measured by the author's clock.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,91 +14,90 @@ use rand10::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 
 use crate::membership::Membership;
-use crate::{Gossip, Message, Notification, Rumour, Timer, Version};
+use crate::{Gossip, Message, Notification, Rumor, Timer, Version};
 
-/// Rumours beyond this are left to anti-entropy.
-const ACTIVE_LIMIT: usize = 1_000;
-/// The most copies of a rumour that a node sends in one round.
+/// The maximum number of hot rumors. Further ones are left to anti-entropy.
+const HOT_LIMIT: usize = 1_000;
+/// The maximum number of copies of a rumor that a node sends in one round.
 const COPIES_LIMIT: u32 = 8;
-/// The most rumours whose spread an author measures.
+/// The maximum number of rumors whose spread an author measures.
 const SPREADS_LIMIT: usize = 64;
 /// How long an author waits for reports.
-const REPORTS_DEADLINE: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A rumour on its way.
+/// A rumor in a message.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Forwarded {
-    /// The rumour.
-    pub rumour: Rumour,
+pub struct ForwardedRumor {
+    /// The rumor.
+    pub rumor: Rumor,
     /// The round in which it was sent. The author begins with round 1.
     pub round: u32,
 }
 
-impl fmt::Debug for Forwarded {
+impl fmt::Debug for ForwardedRumor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} in round {}", self.rumour, self.round)
+        write!(f, "{:?} in round {}", self.rumor, self.round)
     }
 }
 
-/// How a rumour reached the sender of this report.
+/// How a rumor reached the sender of this report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// The rumour.
+    /// The rumor.
     pub version: Version,
-    /// Who told the sender, in which round, and how often the sender forwarded it. `after_us` is
-    /// the time since then.
-    pub reached: Reached,
+    /// The sender's receipt. Here `after_us` is the time from the receipt until this report.
+    pub receipt: Receipt,
 }
 
-/// How a rumour reached a node.
+/// How a rumor reached a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reached {
-    /// Who told it.
+pub struct Receipt {
+    /// The node that sent it.
     pub from: NodeId,
     /// The round.
     pub round: u32,
-    /// Microseconds since the rumour was published.
+    /// Microseconds since the rumor was published.
     pub after_us: u64,
     /// How often the node forwarded it.
     pub sent: u32,
 }
 
-/// How a rumour spread.
+/// How a rumor spread.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Spread {
-    /// The rumour.
+    /// The rumor.
     pub version: Version,
-    /// The number of members, with the author.
+    /// The number of members, including the author.
     pub members: usize,
-    /// The members that it has reached, with the author.
-    pub reached: BTreeMap<NodeId, Reached>,
+    /// The members that it has reached, including the author.
+    pub reached: BTreeMap<NodeId, Receipt>,
 }
 
 impl Spread {
     /// The round in which it reached the last member.
     pub fn rounds(&self) -> u32 {
-        self.reached.values().map(|reached| reached.round).max().unwrap_or(0)
+        self.reached.values().map(|receipt| receipt.round).max().unwrap_or(0)
     }
 
     /// How often it was sent.
     pub fn messages(&self) -> u32 {
-        self.reached.values().map(|reached| reached.sent).sum()
+        self.reached.values().map(|receipt| receipt.sent).sum()
     }
 
     /// Microseconds until `count` members had it. `None` if fewer have reported.
     pub fn time_to_us(&self, count: usize) -> Option<u64> {
-        let mut times = self.reached.values().map(|reached| reached.after_us).collect::<Vec<_>>();
+        let mut times = self.reached.values().map(|receipt| receipt.after_us).collect::<Vec<_>>();
         times.sort_unstable();
         times.get(count.checked_sub(1)?).copied()
     }
 }
 
-/// A rumour that this node still forwards.
+/// A rumor that this node still forwards.
 #[derive(Debug)]
-struct Active {
-    learned: Duration,
+struct HotRumor {
+    received_at: Duration,
     from: NodeId,
-    /// The round in which this node learned it.
+    /// The round in which this node received it.
     round: u32,
     /// The rounds since then.
     rounds: u32,
@@ -106,68 +106,69 @@ struct Active {
     sent: u32,
 }
 
-/// A rumour of this node.
+/// A rumor that this node has published.
 #[derive(Debug)]
-struct Own {
-    published: Duration,
-    /// `None` once the caller has an answer.
+struct LocalRumor {
+    published_at: Duration,
+    /// `None` once the caller has its response.
     request_id: Option<RequestId>,
     spread: Spread,
 }
 
 #[derive(Debug)]
-pub(crate) struct Spreading {
+pub(crate) struct RumorMongering {
     me: NodeId,
-    /// The number of members, with this node.
+    /// The number of members, including this node.
     pub(crate) members: usize,
-    active: BTreeMap<Version, Active>,
-    own: BTreeMap<Version, Own>,
-    /// Members in random order. Each is chosen once before any is chosen again, so that a small
-    /// group has no unlucky member.
+    hot_rumors: BTreeMap<Version, HotRumor>,
+    local: BTreeMap<Version, LocalRumor>,
+    /// Members in random order. Each is chosen once before any is chosen again, so that no member
+    /// of a small group is skipped by chance.
     order: Vec<NodeId>,
 }
 
-impl Spreading {
+impl RumorMongering {
     pub(crate) fn new(me: NodeId) -> Self {
-        let (active, own) = (BTreeMap::new(), BTreeMap::new());
-        Self { me, members: 1, active, own, order: Vec::new() }
+        let (hot_rumors, local) = (BTreeMap::new(), BTreeMap::new());
+        Self { me, members: 1, hot_rumors, local, order: Vec::new() }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.active.is_empty()
+        self.hot_rumors.is_empty()
     }
 
-    /// The spread of the latest rumour of this node.
+    /// The spread of the latest rumor of this node.
     pub(crate) fn latest(&self) -> Option<&Spread> {
-        self.own.last_key_value().map(|(_, own)| &own.spread)
+        self.local.last_key_value().map(|(_, local)| &local.spread)
     }
 
-    /// Starts to measure a rumour of this node.
+    /// Starts to measure a rumor of this node.
     pub(crate) fn publish(
         &mut self,
-        published: Duration,
+        published_at: Duration,
         request_id: RequestId,
         version: Version,
         out: &mut Outbox<Gossip>,
     ) {
-        if self.own.len() >= SPREADS_LIMIT
-            && let Some(&oldest) = self.own.keys().next()
+        if self.local.len() >= SPREADS_LIMIT
+            && let Some(&oldest) = self.local.keys().next()
         {
-            self.answer(oldest, out);
-            self.own.remove(&oldest);
+            self.respond(oldest, out);
+            self.local.remove(&oldest);
         }
         let spread = Spread { version, members: self.members, reached: BTreeMap::new() };
-        self.own.insert(version, Own { published, request_id: Some(request_id), spread });
-        out.arm(Timer::Reports(version), REPORTS_DEADLINE);
+        self.local
+            .insert(version, LocalRumor { published_at, request_id: Some(request_id), spread });
+        out.arm(Timer::ReportTimeout(version), REPORT_TIMEOUT);
     }
 
-    /// Tells the caller how a rumour has spread so far.
-    pub(crate) fn answer(&mut self, version: Version, out: &mut Outbox<Gossip>) {
-        if let Some(own) = self.own.get_mut(&version)
-            && let Some(request_id) = own.request_id.take()
+    /// Responds to the caller with the spread of a rumor so far.
+    pub(crate) fn respond(&mut self, version: Version, out: &mut Outbox<Gossip>) {
+        if let Some(local) = self.local.get_mut(&version)
+            && let Some(request_id) = local.request_id.take()
         {
-            out.disarm(Timer::Reports(version));
-            out.notify(Notification::Published(request_id, own.spread.clone()));
+            out.disarm(Timer::ReportTimeout(version));
+            out.notify(Notification::Published(request_id, local.spread.clone()));
         }
     }
 
@@ -175,81 +176,82 @@ impl Spreading {
         &mut self,
         now: Duration,
         from: NodeId,
-        Report { version, reached }: Report,
+        Report { version, receipt }: Report,
         out: &mut Outbox<Gossip>,
     ) {
-        let Some(own) = self.own.get_mut(&version) else { return };
-        let since = (now - own.published).as_micros() as u64;
-        let after_us = since.saturating_sub(reached.after_us);
-        own.spread.members = self.members;
-        own.spread.reached.insert(from, Reached { after_us, ..reached });
-        if own.spread.reached.len() >= self.members {
-            self.answer(version, out);
+        let Some(local) = self.local.get_mut(&version) else { return };
+        let since = (now - local.published_at).as_micros() as u64;
+        let after_us = since.saturating_sub(receipt.after_us);
+        local.spread.members = self.members;
+        local.spread.reached.insert(from, Receipt { after_us, ..receipt });
+        if local.spread.reached.len() >= self.members {
+            self.respond(version, out);
         }
     }
 
-    /// Starts to forward a rumour that is new to this node.
-    pub(crate) fn begin(&mut self, now: Duration, from: NodeId, version: Version, round: u32) {
-        if self.active.len() < ACTIVE_LIMIT {
-            let active = Active { learned: now, from, round, rounds: 0, copies: 1, sent: 0 };
-            self.active.insert(version, active);
+    /// Starts to forward a rumor that is new to this node.
+    pub(crate) fn add_hot(&mut self, now: Duration, from: NodeId, version: Version, round: u32) {
+        if self.hot_rumors.len() < HOT_LIMIT {
+            let hot = HotRumor { received_at: now, from, round, rounds: 0, copies: 1, sent: 0 };
+            self.hot_rumors.insert(version, hot);
         }
     }
 
-    /// Forwards a copy that arrived again in the next round, or stops.
-    pub(crate) fn repeat(
+    /// Handles a duplicate: loses interest in the rumor, or forwards an extra copy in the next
+    /// round.
+    pub(crate) fn on_duplicate(
         &mut self,
         now: Duration,
         version: Version,
-        stops: bool,
+        loses_interest: bool,
         out: &mut Outbox<Gossip>,
     ) {
-        match self.active.get_mut(&version) {
-            Some(_) if stops => self.stop(now, version, out),
-            Some(active) => active.copies += 1,
+        match self.hot_rumors.get_mut(&version) {
+            Some(_) if loses_interest => self.lose_interest(now, version, out),
+            Some(hot) => hot.copies += 1,
             None => (),
         }
     }
 
-    /// Begins the next round. Returns the rumours of each message to send.
+    /// Begins the next round. Returns the rumors of each message to send.
     pub(crate) fn next_round(&mut self) -> Vec<Vec<Version>> {
-        let most = self.active.values().map(|active| active.copies).max().unwrap_or(0);
+        let max_copies = self.hot_rumors.values().map(|hot| hot.copies).max().unwrap_or(0);
         let message = |number| {
-            let due = self.active.iter().filter(|(_, active)| active.copies > number);
+            let due = self.hot_rumors.iter().filter(|(_, hot)| hot.copies > number);
             due.map(|(version, _)| *version).collect()
         };
         let others = self.members as u32 - 1;
-        let messages = (0..most.min(others).min(COPIES_LIMIT)).map(message).collect();
-        for active in self.active.values_mut() {
-            active.rounds += 1;
-            active.copies = 1;
+        let messages = (0..max_copies.min(others).min(COPIES_LIMIT)).map(message).collect();
+        for hot in self.hot_rumors.values_mut() {
+            hot.rounds += 1;
+            hot.copies = 1;
         }
         messages
     }
 
-    /// Counts a copy. Returns its round, or `None` if this node has stopped.
+    /// Counts a copy. Returns its round, or `None` if the rumor is no longer hot.
     pub(crate) fn forward(&mut self, version: Version) -> Option<u32> {
-        let active = self.active.get_mut(&version)?;
-        active.sent += 1;
-        Some(active.round + active.rounds + 1)
+        let hot = self.hot_rumors.get_mut(&version)?;
+        hot.sent += 1;
+        Some(hot.round + hot.rounds + 1)
     }
 
-    /// Stops what this node has forwarded often enough to reach everyone. The last nodes that
-    /// forward a rumour hardly receive it again, so they would never stop.
-    pub(crate) fn stop_old(&mut self, now: Duration, out: &mut Outbox<Gossip>) {
+    /// Loses interest in rumors that were hot for enough rounds to reach all members. The last
+    /// nodes that forward a rumor rarely receive duplicates, so they would otherwise never stop.
+    pub(crate) fn expire_hot(&mut self, now: Duration, out: &mut Outbox<Gossip>) {
         let limit = 3 + 2 * self.members.ilog2();
-        let old = self.active.iter().filter(|(_, active)| active.rounds >= limit);
+        let old = self.hot_rumors.iter().filter(|(_, hot)| hot.rounds >= limit);
         for version in old.map(|(version, _)| *version).collect::<Vec<_>>() {
-            self.stop(now, version, out);
+            self.lose_interest(now, version, out);
         }
     }
 
-    fn stop(&mut self, now: Duration, version: Version, out: &mut Outbox<Gossip>) {
-        let Some(active) = self.active.remove(&version) else { return };
-        let after_us = (now - active.learned).as_micros() as u64;
-        let Active { from, round, sent, .. } = active;
-        let report = Report { version, reached: Reached { from, round, after_us, sent } };
-        match version.1 {
+    fn lose_interest(&mut self, now: Duration, version: Version, out: &mut Outbox<Gossip>) {
+        let Some(hot) = self.hot_rumors.remove(&version) else { return };
+        let after_us = (now - hot.received_at).as_micros() as u64;
+        let HotRumor { from, round, sent, .. } = hot;
+        let report = Report { version, receipt: Receipt { from, round, after_us, sent } };
+        match version.author {
             author if author == self.me => self.receive_report(now, author, report, out),
             author => out.send(author, Message::Report(report)),
         }

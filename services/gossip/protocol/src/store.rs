@@ -1,10 +1,11 @@
-//! What a node knows, whatever the order in which it arrives.
+//! The rumors that a node stores. The result does not depend on the order of their arrival.
 //!
-//! Two nodes that have heard of the same rumours have the same store, because the greatest version
-//! wins: for each key, and for a place among the texts without a key.
+//! Two nodes that have received the same rumors have equal stores, because the greatest version
+//! wins: per key, and among the texts without a key when there are too many.
 //!
-//! A key is never removed. Deleting it writes a *tombstone*, a version without a value. If that
-//! expired, a member that returns later would bring the old value back.
+//! A key is never removed. Deleting it writes a *tombstone*, a version without a value (a *death
+//! certificate* in Demers et al., 1987, section 2). If that expired, a member that returns later
+//! would bring the old value back.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Values;
@@ -16,21 +17,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::STORE_LIMIT;
 
-/// The time and the author of a rumour. A node uses each time once, so versions are unique. The
-/// time is a hybrid clock: milliseconds since 1970, but greater than all that the author knew.
+/// The timestamp and the author of a rumor. A node uses each timestamp once, so versions are
+/// unique.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Version(pub u64, pub NodeId);
+pub struct Version {
+    /// A hybrid logical clock: milliseconds since 1970, but greater than all timestamps that the
+    /// author had seen.
+    pub time: u64,
+    /// The node that published the rumor. It breaks ties.
+    pub author: NodeId,
+}
 
 impl fmt::Debug for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0, self.1.0)
+        write!(f, "{}.{}", self.time, self.author.0)
     }
 }
 
-/// A text for everyone. With a key it replaces the earlier texts of that key.
+/// An update that spreads to all members. With a key it replaces the earlier texts of that key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rumour {
-    /// Identifies the rumour.
+pub struct Rumor {
+    /// Identifies the rumor.
     pub version: Version,
     /// The key in the replicated map.
     pub key: Option<Arc<str>>,
@@ -40,7 +47,7 @@ pub struct Rumour {
     pub deleted: bool,
 }
 
-impl fmt::Debug for Rumour {
+impl fmt::Debug for Rumor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = self.key.iter().map(|key| format!("{key}=")).collect::<String>();
         let text = if self.deleted { "(deleted)" } else { &self.text };
@@ -48,23 +55,23 @@ impl fmt::Debug for Rumour {
     }
 }
 
-/// The newest texts without a key, and the newest rumour of every key.
+/// The newest texts without a key, and the newest rumor of every key.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    texts: BTreeMap<Version, Rumour>,
-    entries: BTreeMap<Version, Rumour>,
+    texts: BTreeMap<Version, Rumor>,
+    entries: BTreeMap<Version, Rumor>,
     keys: BTreeMap<Arc<str>, Version>,
 }
 
 impl Store {
-    /// Returns false if the rumour is known or too old.
-    pub(crate) fn insert(&mut self, rumour: Rumour) -> bool {
-        let version = rumour.version;
+    /// Returns false if the rumor is known or too old.
+    pub(crate) fn insert(&mut self, rumor: Rumor) -> bool {
+        let version = rumor.version;
         if self.get(version).is_some() {
             return false;
         }
-        let Some(key) = &rumour.key else {
-            self.texts.insert(version, rumour);
+        let Some(key) = &rumor.key else {
+            self.texts.insert(version, rumor);
             if self.texts.len() > STORE_LIMIT {
                 self.texts.pop_first();
             }
@@ -76,11 +83,11 @@ impl Store {
         if let Some(replaced) = self.keys.insert(key.clone(), version) {
             self.entries.remove(&replaced);
         }
-        self.entries.insert(version, rumour);
+        self.entries.insert(version, rumor);
         true
     }
 
-    pub(crate) fn get(&self, version: Version) -> Option<&Rumour> {
+    pub(crate) fn get(&self, version: Version) -> Option<&Rumor> {
         self.texts.get(&version).or_else(|| self.entries.get(&version))
     }
 
@@ -90,18 +97,18 @@ impl Store {
     }
 
     /// The values of the keys that begin with `prefix`, by key.
-    pub(crate) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = &Rumour> {
+    pub(crate) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = &Rumor> {
         let keys = self.keys.iter().filter(move |(key, _)| key.starts_with(prefix));
         keys.filter_map(|(_, version)| self.entries.get(version)).filter(|entry| !entry.deleted)
     }
 
-    /// The rumours without a key, from the oldest to the newest.
-    pub(crate) fn texts(&self) -> Values<'_, Version, Rumour> {
+    /// The rumors without a key, from the oldest to the newest.
+    pub(crate) fn texts(&self) -> Values<'_, Version, Rumor> {
         self.texts.values()
     }
 
     /// The values and tombstones, from the oldest to the newest.
-    pub(crate) fn entries(&self) -> Values<'_, Version, Rumour> {
+    pub(crate) fn entries(&self) -> Values<'_, Version, Rumor> {
         self.entries.values()
     }
 }
@@ -110,21 +117,26 @@ impl Store {
 mod tests {
     use super::*;
 
-    fn rumour(time: u64, key: &str) -> Rumour {
+    fn rumor(time: u64, key: &str) -> Rumor {
         let key = (!key.is_empty()).then(|| key.into());
-        Rumour { version: Version(time, NodeId(1)), key, text: "".into(), deleted: time == 3 }
+        Rumor {
+            version: Version { time, author: NodeId(1) },
+            key,
+            text: "".into(),
+            deleted: time == 3,
+        }
     }
 
     #[test]
-    fn stores_agree_after_the_same_rumours_in_any_order() {
-        let rumours = [(1, "a"), (2, "b"), (3, "a"), (4, ""), (5, "c"), (6, "b")];
-        let expected = [(4, ""), (3, "a"), (5, "c"), (6, "b")].map(|(time, key)| rumour(time, key));
-        for first in 0..rumours.len() {
+    fn stores_agree_after_the_same_rumors_in_any_order() {
+        let rumors = [(1, "a"), (2, "b"), (3, "a"), (4, ""), (5, "c"), (6, "b")];
+        let expected = [(4, ""), (3, "a"), (5, "c"), (6, "b")].map(|(time, key)| rumor(time, key));
+        for first in 0..rumors.len() {
             for step in [1, 5] {
                 let mut store = Store::default();
-                for nth in 0..rumours.len() {
-                    let (time, key) = rumours[(first + nth * step) % rumours.len()];
-                    store.insert(rumour(time, key));
+                for nth in 0..rumors.len() {
+                    let (time, key) = rumors[(first + nth * step) % rumors.len()];
+                    store.insert(rumor(time, key));
                 }
                 assert!(store.texts().chain(store.entries()).eq(&expected), "{store:?}");
                 assert!(store.with_prefix("").eq([&expected[3], &expected[2]]), "{store:?}");

@@ -1,4 +1,4 @@
-//! Simulated groups: what they promise under faults, and how fast rumours spread.
+//! Simulated groups: their guarantees under faults, and how fast rumors spread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use gossip_protocol::{
-    Config, Gossip, MAP_LIMIT, MemberId, Notification, Rejection, Request, Rumour, Spread, State,
+    Config, Gossip, MAP_LIMIT, MemberId, Notification, Rejection, Request, Rumor, Spread, State,
 };
 use protocol::{NodeId, Protocol as _, RequestId};
 use simulator::script::Scenario;
@@ -15,12 +15,12 @@ use simulator::{FaultProfile, Simulator};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn member(node: NodeId, start: u64) -> MemberId {
-    MemberId { node, address: format!("node-{node}").into(), start, renewal: 0 }
+fn member(node: NodeId, started_ms: u64) -> MemberId {
+    MemberId { node, address: format!("node-{node}").into(), started_ms, rejoins: 0 }
 }
 
-/// A group in which every node knows the address of the first. `clock` tells the time of day of
-/// each start.
+/// A group in which every node knows the address of the first. `clock` returns the wall-clock time
+/// of each start.
 fn group(seed: u64, nodes: u64, mut clock: impl FnMut() -> u64 + 'static) -> Simulator<Gossip> {
     Simulator::new(seed, (1..=nodes).map(NodeId), move |node, _, seed| {
         let seeds = BTreeMap::from([(NodeId(1), "node-n1".into())]);
@@ -49,7 +49,7 @@ fn publish(group: &mut Simulator<Gossip>, node: u64, key: Option<&str>, text: &s
     group.request(NodeId(node), request);
 }
 
-/// Asserts that each node takes all others for alive.
+/// Asserts that each node sees all others as alive.
 #[track_caller]
 fn assert_complete(group: &Simulator<Gossip>, nodes: u64) {
     assert_eq!(group.nodes().count() as u64, nodes);
@@ -60,14 +60,14 @@ fn assert_complete(group: &Simulator<Gossip>, nodes: u64) {
     }
 }
 
-/// What any node knows or `before` contains: all texts, and the latest value of each key.
-fn known_to_any(group: &Simulator<Gossip>, before: &[Rumour]) -> Vec<Rumour> {
-    let all = group.nodes().flat_map(|(_, gossip)| gossip.rumours()).chain(before);
-    let all = all.map(|rumour| (rumour.version, rumour)).collect::<BTreeMap<_, _>>();
-    let keys = all.values().filter_map(|rumour| Some((rumour.key.clone()?, rumour.version)));
+/// Returns the union of all stores and `before`: all texts, and the latest value of each key.
+fn union_of_stores(group: &Simulator<Gossip>, before: &[Rumor]) -> Vec<Rumor> {
+    let all = group.nodes().flat_map(|(_, gossip)| gossip.rumors()).chain(before);
+    let all = all.map(|rumor| (rumor.version, rumor)).collect::<BTreeMap<_, _>>();
+    let keys = all.values().filter_map(|rumor| Some((rumor.key.clone()?, rumor.version)));
     let latest = keys.collect::<BTreeMap<_, _>>();
-    let is_latest = |rumour: &&&Rumour| {
-        rumour.key.as_ref().is_none_or(|key| latest.get(key) == Some(&rumour.version))
+    let is_latest = |rumor: &&&Rumor| {
+        rumor.key.as_ref().is_none_or(|key| latest.get(key) == Some(&rumor.version))
     };
     all.values().filter(is_latest).copied().cloned().collect()
 }
@@ -80,10 +80,10 @@ fn selected_seeds() -> Option<std::ops::Range<u64>> {
     Some(from.parse().expect("a number")..to.parse().expect("a number"))
 }
 
-/// Every rumour reaches every member, and all members see each other.
+/// Every rumor reaches every member, and all members see each other.
 #[test]
-fn guarantees_hold_after_a_storm() {
-    let (mut heard, mut cuts, mut crashes) = (0, 0, 0);
+fn guarantees_hold_in_simulation() {
+    let (mut delivered, mut partitions, mut crashes) = (0, 0, 0);
     // With seed 1881, a node takes a new identity while all others restart.
     for seed in selected_seeds().unwrap_or(0..60).chain([1881]) {
         let nodes = 3 + seed % 5;
@@ -96,24 +96,24 @@ fn guarantees_hold_after_a_storm() {
             group.run_until(SECOND / 10 * round as u32, |_, _| ());
         }
         group.heal();
-        let known = known_to_any(&group, &[]);
+        let known = union_of_stores(&group, &[]);
         group.run_until(SECOND * 20, |_, _| ());
         // A healed network still delays messages, which can raise a suspicion at any moment.
         group.set_fault_profile(FaultProfile::calm());
         group.run_until(SECOND * 30, |_, _| ());
         assert_complete(&group, nodes);
-        let expected = known_to_any(&group, &known);
+        let expected = union_of_stores(&group, &known);
         for (node, gossip) in group.nodes() {
-            let mut all = gossip.rumours().cloned().collect::<Vec<_>>();
-            all.sort_by_key(|rumour| rumour.version);
+            let mut all = gossip.rumors().cloned().collect::<Vec<_>>();
+            all.sort_by_key(|rumor| rumor.version);
             assert_eq!(all, expected, "{node}");
         }
-        heard += known.len();
-        cuts += group.counts().cuts;
+        delivered += known.len();
+        partitions += group.counts().cuts;
         crashes += group.counts().crashes;
     }
-    let is_severe = heard > 3_000 && cuts > 300 && crashes > 300;
-    assert!(is_severe || selected_seeds().is_some(), "{heard} {cuts} {crashes}");
+    let is_severe = delivered > 3_000 && partitions > 300 && crashes > 300;
+    assert!(is_severe || selected_seeds().is_some(), "{delivered} {partitions} {crashes}");
 }
 
 #[test]
@@ -126,32 +126,34 @@ fn no_member_is_declared_down_in_an_hour_of_loss() {
     let latency = Duration::from_millis(1)..=Duration::from_millis(10);
     group.set_fault_profile(FaultProfile { loss: 0.2, latency, ..FaultProfile::calm() });
     group.run_until(SECOND * 3_600, |_, step| {
-        let alarm = step
+        let false_positive = step
             .notifications
             .iter()
             .find(|notification| matches!(notification, Notification::Down(_)));
-        assert_eq!(alarm, None, "{} at {:?}", step.node, step.now);
+        assert_eq!(false_positive, None, "{} at {:?}", step.node, step.now);
     });
     assert!(group.counts().lost > 10_000);
-    // A node that was told that it is down returns with a new one.
+    // A node that learns that it was declared down would rejoin with a new identity.
     assert_eq!(identities(&group), before);
 }
 
 /// Returns when the last member declared node 2 down.
 fn time_to_detect(group: &mut Simulator<Gossip>, nodes: usize) -> Duration {
-    let (start, mut know) = (group.now(), BTreeSet::new());
+    let (start, mut detectors) = (group.now(), BTreeSet::new());
     let mut detected = None;
     group.run_until(start + SECOND * 10, |_, step| {
-        if step.notifications.contains(&Notification::Down(NodeId(2))) && know.insert(step.node) {
+        if step.notifications.contains(&Notification::Down(NodeId(2)))
+            && detectors.insert(step.node)
+        {
             detected = Some(step.now - start);
         }
     });
-    assert_eq!(know.len(), nodes - 1);
+    assert_eq!(detectors.len(), nodes - 1);
     detected.expect("it was detected")
 }
 
 #[test]
-fn dead_member_is_known_to_all_in_two_seconds() {
+fn all_members_detect_a_crash_in_two_seconds() {
     for seed in 0..50 {
         // The connections of a killed process break.
         let mut group = joined_group(seed, 5);
@@ -159,7 +161,7 @@ fn dead_member_is_known_to_all_in_two_seconds() {
         group.crash(NodeId(2));
         let time = time_to_detect(&mut group, 5);
         assert!(time < SECOND * 2, "{time:?}");
-        // A machine without power says nothing.
+        // A machine that loses power does not close its connections.
         let mut group = joined_group(seed, 5);
         group.crash(NodeId(2));
         let time = time_to_detect(&mut group, 5);
@@ -168,7 +170,7 @@ fn dead_member_is_known_to_all_in_two_seconds() {
 }
 
 #[test]
-fn halves_of_a_network_find_each_other_again() {
+fn group_merges_after_a_partition_heals() {
     let mut group = group(1, 6, || 1);
     group.run_until(SECOND, |_, _| ());
     group.partition([4, 5, 6].map(NodeId));
@@ -179,28 +181,28 @@ fn halves_of_a_network_find_each_other_again() {
     publish(&mut group, 1, Some("leader"), "last");
     group.run_until(SECOND * 40, |_, _| ());
     assert!(group.nodes().all(|(_, gossip)| gossip.view().members.len() == 6));
-    assert_eq!(known_to_any(&group, &[]).len(), 2);
+    assert_eq!(union_of_stores(&group, &[]).len(), 2);
     group.heal_all_links();
     group.run_until(SECOND * 50, |_, step| {
-        // The halves must not tell each other that their members are down.
-        let alarm = step
+        // Neither side may disseminate its false failures to the other.
+        let false_positive = step
             .notifications
             .iter()
             .find(|notification| matches!(notification, Notification::Down(_)));
-        assert_eq!(alarm, None, "{} at {:?}", step.node, step.now);
+        assert_eq!(false_positive, None, "{} at {:?}", step.node, step.now);
     });
     assert_complete(&group, 6);
     for (_, gossip) in group.nodes() {
-        assert!(gossip.rumours().map(|rumour| &*rumour.text).eq(["hello", "last"]));
+        assert!(gossip.rumors().map(|rumor| &*rumor.text).eq(["hello", "last"]));
     }
 }
 
 #[test]
-fn member_that_was_frozen_for_a_minute_catches_up() {
+fn member_that_was_paused_for_a_minute_catches_up() {
     let mut group = joined_group(1, 5);
     group.pause(NodeId(2));
     group.run_until(SECOND * 10, |_, _| ());
-    publish(&mut group, 1, None, "news");
+    publish(&mut group, 1, None, "update");
     group.run_until(SECOND * 61, |_, _| ());
     assert!(
         group.nodes().any(|(_, gossip)| gossip.view().members[&NodeId(2)].state == State::Down)
@@ -208,11 +210,11 @@ fn member_that_was_frozen_for_a_minute_catches_up() {
     group.resume(NodeId(2));
     group.run_until(SECOND * 65, |_, _| ());
     assert_complete(&group, 5);
-    assert_eq!(group.node(NodeId(2)).unwrap().view().rumours, 1);
+    assert_eq!(group.node(NodeId(2)).unwrap().view().rumors, 1);
 }
 
 #[test]
-fn restarted_member_is_heard_although_its_clock_was_set_back() {
+fn restarted_member_can_write_although_its_clock_was_set_back() {
     // The clock is set back by an hour at each start.
     let mut time = 100 * 3_600_000;
     let clock = move || {
@@ -231,7 +233,7 @@ fn restarted_member_is_heard_although_its_clock_was_set_back() {
     publish(&mut group, 2, Some("key"), "new");
     group.run_until(SECOND * 6, |_, _| ());
     for (_, gossip) in group.nodes() {
-        assert!(gossip.rumours().map(|rumour| &*rumour.text).eq(["new"]));
+        assert!(gossip.rumors().map(|rumor| &*rumor.text).eq(["new"]));
     }
 }
 
@@ -252,18 +254,22 @@ fn run(group: &mut Simulator<Gossip>, seconds: u32) -> Vec<Rejection> {
     rejections
 }
 
-/// Asserts that all nodes know the same, with so many values and tombstones.
+/// Asserts that all nodes have equal stores, with these numbers of values and tombstones.
 #[track_caller]
 fn assert_maps(group: &Simulator<Gossip>, keys: usize, tombstones: usize) {
-    let hash = group.node(NodeId(1)).expect("it runs").view().hash;
+    let checksum = group.node(NodeId(1)).expect("it runs").view().checksum;
     for (node, gossip) in group.nodes() {
         let view = gossip.view();
-        assert_eq!((view.keys, view.tombstones, &view.hash), (keys, tombstones, &hash), "{node}");
+        assert_eq!(
+            (view.keys, view.tombstones, &view.checksum),
+            (keys, tombstones, &checksum),
+            "{node}"
+        );
     }
 }
 
 #[test]
-fn deleted_key_stays_deleted_when_a_forgotten_member_returns() {
+fn deleted_key_stays_deleted_when_a_removed_member_rejoins() {
     let mut group = joined_group(1, 3);
     publish(&mut group, 3, Some("key"), "old");
     run(&mut group, 1);
@@ -290,7 +296,7 @@ fn deleted_key_stays_deleted_when_a_forgotten_member_returns() {
 }
 
 #[test]
-fn halves_that_fill_the_map_lose_no_key() {
+fn no_key_is_lost_if_both_sides_of_a_partition_fill_the_map() {
     let mut group = joined_group(1, 2);
     group.partition([NodeId(2)]);
     for (node, number) in (0..=MAP_LIMIT).flat_map(|number| [(1, number), (2, number)]) {
@@ -305,7 +311,7 @@ fn halves_that_fill_the_map_lose_no_key() {
 }
 
 #[test]
-fn halves_that_each_delete_more_than_a_page_agree() {
+fn anti_entropy_converges_with_more_than_a_batch_of_tombstones() {
     let mut group = joined_group(1, 2);
     for number in 0..600 {
         publish(&mut group, 1, Some(&number.to_string()), "");
@@ -330,7 +336,7 @@ fn write_wins_against_a_member_whose_clock_is_a_century_ahead() {
         publish(&mut group, node, Some("key"), text);
         run(&mut group, 1);
         for (_, gossip) in group.nodes() {
-            assert!(gossip.rumours().map(|rumour| &*rumour.text).eq([text]), "{text}");
+            assert!(gossip.rumors().map(|rumor| &*rumor.text).eq([text]), "{text}");
         }
     }
 }
@@ -342,7 +348,7 @@ fn write_that_cannot_win_is_rejected() {
     assert_eq!(run(&mut group, 1), [Rejection::ClockExhausted]);
 }
 
-/// Publishes a rumour in a group of `nodes`, in which a message takes as long as a round. Returns
+/// Publishes a rumor in a group of `nodes`, in which a message takes as long as a round. Returns
 /// the spread as the author measured it, and the true number of rounds.
 fn spread(seed: u64, nodes: u64) -> (Spread, u32) {
     let members = (1..=nodes).map(|node| member(NodeId(node), 1)).collect::<Vec<_>>();
@@ -354,7 +360,7 @@ fn spread(seed: u64, nodes: u64) -> (Spread, u32) {
     });
     let begin = Duration::from_millis(100);
     group.run_until(begin, |_, _| ());
-    publish(&mut group, 1, None, "rumour");
+    publish(&mut group, 1, None, "rumor");
     let (mut spread, mut last) = (None, begin);
     group.run_until(begin + SECOND * 2, |_, step| {
         for notification in step.notifications {
@@ -369,17 +375,17 @@ fn spread(seed: u64, nodes: u64) -> (Spread, u32) {
 }
 
 #[test]
-fn rumour_reaches_everyone_in_logarithmic_time_and_the_author_knows() {
+fn rumor_reaches_all_members_in_logarithmic_time_and_is_measured() {
     let (mut rounds, nodes, runs) = (0, 100, 50);
     for seed in 0..runs {
-        let (spread, truth) = spread(seed, nodes);
+        let (spread, actual_rounds) = spread(seed, nodes);
         assert_eq!((spread.reached.len(), spread.members), (100, 100));
-        assert_eq!(spread.rounds(), truth);
+        assert_eq!(spread.rounds(), actual_rounds);
         // The report of the last member took one round.
-        assert_eq!(spread.time_to_us(100), Some(u64::from(truth + 1) * 1_000));
+        assert_eq!(spread.time_to_us(100), Some(u64::from(actual_rounds + 1) * 1_000));
         assert!(spread.time_to_us(50) < spread.time_to_us(100));
         assert!((100..2_000).contains(&spread.messages()), "{}", spread.messages());
-        rounds += truth;
+        rounds += actual_rounds;
     }
     let expected = f64::from(nodes as u32).log2() + f64::from(nodes as u32).ln();
     let mean = f64::from(rounds) / runs as f64;
@@ -387,7 +393,7 @@ fn rumour_reaches_everyone_in_logarithmic_time_and_the_author_knows() {
 }
 
 #[test]
-fn newcomer_learns_a_thousand_rumours_in_a_second() {
+fn new_member_receives_a_thousand_rumors_in_a_second() {
     let mut group = joined_group(1, 3);
     for number in 0..1_100 {
         publish(&mut group, 1 + number % 3, None, &number.to_string());
@@ -397,9 +403,9 @@ fn newcomer_learns_a_thousand_rumours_in_a_second() {
     group.run_until(start, |_, _| ());
     group.start(NodeId(4));
     group.run_until(start + SECOND, |_, _| ());
-    let known = group.node(NodeId(1)).unwrap().rumours().collect::<Vec<_>>();
+    let known = group.node(NodeId(1)).unwrap().rumors().collect::<Vec<_>>();
     assert_eq!(known.len(), 1_000);
-    assert!(group.node(NodeId(4)).unwrap().rumours().eq(known));
+    assert!(group.node(NodeId(4)).unwrap().rumors().eq(known));
 }
 
 #[test]
@@ -429,15 +435,15 @@ impl Scenario for Publishing {
         Gossip::new(Config::default(), member(node, 0), seeds, seed)
     }
 
-    fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {
-        let (key, text) = match words.next_key() {
+    fn request(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {
+        let (key, text) = match arguments.next_key() {
             Some((key, value)) => (Some(key.into()), value),
-            None => (None, words.next_pos().ok_or("which text?")?),
+            None => (None, arguments.next_pos().ok_or("which text?")?),
         };
         Ok(Request::Publish(RequestId(0), key, text.into()))
     }
 
-    /// Leaves out SWIM, timers and what is received, since it was sent before.
+    /// Hides SWIM, timers, and received messages, which the trace shows when they are sent.
     fn format_trace(&mut self, trace: String) -> String {
         let hidden = [
             "Membership",
@@ -447,7 +453,7 @@ impl Scenario for Publishing {
             " < ",
             "Address",
             "Published",
-            "Compare",
+            "Checksum",
             "!",
         ];
         let lines = trace.lines().filter(|line| !hidden.iter().any(|word| line.contains(word)));

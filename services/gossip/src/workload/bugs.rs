@@ -1,4 +1,4 @@
-//! The rules of gossip that `ensemble test gossip --bug NAME` breaks in the simulator.
+//! The bugs that `ensemble test gossip --bug NAME` injects in the simulator.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
-use gossip_protocol::{Config, Gossip, MemberId, Message, Notification, Request, Rumour};
+use gossip_protocol::{Config, Gossip, MemberId, Message, Notification, Request, Rumor};
 use protocol::{Effect, Input, NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -14,45 +14,46 @@ use serde_json::{Value, json};
 
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
-        name: "never-compare",
-        about: "Members spread news, but never compare what they know",
+        name: "no-anti-entropy",
+        about: "Members spread rumors, but never run anti-entropy",
         run: |seed| {
-            simulate::<Group>(seed, Mutation { effects: never_compare, ..Mutation::default() })
+            simulate::<Group>(seed, Mutation { effects: skip_anti_entropy, ..Mutation::default() })
         },
     },
     InjectedBug {
         name: "compare-counts",
-        about: "Members compare how many keys they have, not which values",
+        about: "Anti-entropy compares the number of keys instead of a checksum",
         run: |seed| {
-            let defect = Mutation { input: drop_same_count, effects: send_count, ..<_>::default() };
-            simulate::<Group>(seed, defect)
+            let mutation =
+                Mutation { input: drop_same_count, effects: send_count, ..<_>::default() };
+            simulate::<Group>(seed, mutation)
         },
     },
     InjectedBug {
         name: "keep-first-value",
-        about: "A member keeps the first value of a key that it hears, even if a later one comes",
+        about: "A member keeps the first value of a key that it receives, and ignores later ones",
         run: |seed| simulate::<Group>(seed, Mutation { input: keep_first, ..Mutation::default() }),
     },
 ];
 
-fn never_compare(_: &Gossip, mut effects: Vec<Effect<Gossip>>) -> Vec<Effect<Gossip>> {
-    effects.retain(|effect| !matches!(effect, Effect::Send(_, Message::Compare { .. })));
+fn skip_anti_entropy(_: &Gossip, mut effects: Vec<Effect<Gossip>>) -> Vec<Effect<Gossip>> {
+    effects.retain(|effect| !matches!(effect, Effect::Send(_, Message::Checksum { .. })));
     effects
 }
 
-/// Sends the number of keys instead of the hash of all versions.
+/// Sends the number of keys instead of the checksum of all versions.
 fn send_count(gossip: &Gossip, mut effects: Vec<Effect<Gossip>>) -> Vec<Effect<Gossip>> {
     for effect in &mut effects {
-        if let Effect::Send(_, Message::Compare { hash }) = effect {
-            *hash = gossip.rumours().count() as u64;
+        if let Effect::Send(_, Message::Checksum { checksum }) = effect {
+            *checksum = gossip.rumors().count() as u64;
         }
     }
     effects
 }
 
 fn drop_same_count(gossip: &Gossip, input: Input<Gossip>) -> Option<Input<Gossip>> {
-    if let Input::Message(_, Message::Compare { hash }) = &input
-        && *hash == gossip.rumours().count() as u64
+    if let Input::Message(_, Message::Checksum { checksum }) = &input
+        && *checksum == gossip.rumors().count() as u64
     {
         return None;
     }
@@ -60,11 +61,11 @@ fn drop_same_count(gossip: &Gossip, input: Input<Gossip>) -> Option<Input<Gossip
 }
 
 fn keep_first(gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gossip>> {
-    let is_new = |rumour: &Rumour| gossip.rumours().all(|known| known.key != rumour.key);
-    if let Input::Message(_, Message::Rumours { rumours }) = &mut input {
-        rumours.retain(|forwarded| is_new(&forwarded.rumour));
-    } else if let Input::Message(_, Message::Repair { rumours, .. }) = &mut input {
-        rumours.retain(is_new);
+    let is_new = |rumor: &Rumor| gossip.rumors().all(|known| known.key != rumor.key);
+    if let Input::Message(_, Message::Rumors { rumors }) = &mut input {
+        rumors.retain(|forwarded| is_new(&forwarded.rumor));
+    } else if let Input::Message(_, Message::PushPull { rumors, .. }) = &mut input {
+        rumors.retain(is_new);
     }
     Some(input)
 }
@@ -73,7 +74,7 @@ fn keep_first(gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gossip>
 const KEYS: u32 = 100;
 
 thread_local! {
-    /// The time of day in the simulation: it grows with each start of a node.
+    /// The wall clock in the simulation: it grows with each start of a node.
     static STARTS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -92,15 +93,16 @@ impl Default for Group {
 impl Model for Group {
     type Protocol = Gossip;
 
-    /// Everything is in memory: what all members knew is lost if all crash before they compare.
+    /// Everything is in memory: an update is lost if all members that have it crash before
+    /// anti-entropy runs.
     const CRASH_INTERVAL: Duration = Duration::from_secs(4);
-    /// Members compare once a second.
+    /// Anti-entropy runs once per second.
     const REST: Duration = Duration::from_secs(5);
 
     fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Gossip {
         STARTS.set(STARTS.get() + 1);
-        let start = STARTS.get() * 1_000_000;
-        let member = MemberId { node: me, address: format!("{me}").into(), start, renewal: 0 };
+        let started_ms = STARTS.get() * 1_000_000;
+        let member = MemberId { node: me, address: format!("{me}").into(), started_ms, rejoins: 0 };
         Gossip::new(Config::default(), member, [(NodeId(1), "n1".into())].into(), seed)
     }
 
@@ -119,19 +121,19 @@ impl Model for Group {
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
         let Notification::Published(request_id, spread) = notification else { return None };
         let version = format!("{:?}", spread.version);
-        let answer = json!({ "version": version, "members": spread.reached.len() });
-        Some((*request_id, Outcome::Answered(answer)))
+        let response = json!({ "version": version, "members": spread.reached.len() });
+        Some((*request_id, Outcome::Answered(response)))
     }
 
     fn read(&self, node: NodeId, gossip: &Gossip) -> Vec<(&'static str, Value, Value)> {
-        let known = gossip.rumours().map(|rumour| (rumour.key.as_deref(), rumour));
+        let known = gossip.rumors().map(|rumor| (rumor.key.as_deref(), rumor));
         let known: BTreeMap<_, _> = known.collect();
         let get = |key| {
             let key = format!("k{key}");
-            let rumour = known.get(&Some(&*key));
-            let answer = rumour
+            let rumor = known.get(&Some(&*key));
+            let response = rumor
                 .map(|it| json!({ "value": &*it.text, "version": format!("{:?}", it.version) }));
-            ("get", json!({ "node": node.to_string(), "key": key }), json!(answer))
+            ("get", json!({ "node": node.to_string(), "key": key }), json!(response))
         };
         (1..=KEYS).map(get).collect()
     }
@@ -139,7 +141,7 @@ impl Model for Group {
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
         match notification {
             Notification::Up(other) => Some(format!("{node} sees that {other} is alive")),
-            Notification::Down(other) => Some(format!("{node} takes {other} for dead")),
+            Notification::Down(other) => Some(format!("{node} declares {other} down")),
             Notification::Address(..)
             | Notification::Learned(_)
             | Notification::Published(..)
@@ -154,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn judge_finds_every_flaw_and_nothing_else() {
+    fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
             simulate::<Group>(seed, Mutation::default())
         });

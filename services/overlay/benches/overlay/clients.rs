@@ -1,5 +1,5 @@
-//! Clients of process A in a closed loop: each sends its next request as soon as the last one is
-//! answered.
+//! Clients of process A in a closed loop: each sends its next request as soon as it has the
+//! previous response.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use super::cluster::{Cluster, PLACES};
-use super::{PAYLOAD, Pace};
+use super::cluster::{Cluster, PROCESSES};
+use super::{PAYLOAD, Schedule};
 
 /// The connections that all clients share.
 const CHANNELS: usize = 4;
@@ -27,25 +27,25 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Connects so many clients to process A, and runs a round that does not count.
+    /// Connects `in_flight` clients to process A, and runs a warm-up round.
     pub(super) async fn start(
         name: &'static str,
         cluster: &Cluster,
         in_flight: usize,
-        pace: Pace,
+        schedule: Schedule,
     ) -> anyhow::Result<Self> {
         let connector = Connector::new(None);
         let mut channels = Vec::with_capacity(CHANNELS);
         for _ in 0..CHANNELS {
             channels.push(connector.connect(&cluster.address, CONNECT_DEADLINE).await?);
         }
-        send(&channels, in_flight, pace.warm_up).await?;
+        send(&channels, in_flight, schedule.warm_up).await?;
         Ok(Self { name, in_flight, channels, rounds: Rounds::new(&cluster.processes) })
     }
 
-    /// Runs a round that counts.
-    pub(super) async fn round(&mut self, pace: Pace) -> anyhow::Result<()> {
-        self.rounds.run(send(&self.channels, self.in_flight, pace.round)).await
+    /// Runs a measured round.
+    pub(super) async fn round(&mut self, schedule: Schedule) -> anyhow::Result<()> {
+        self.rounds.run(send(&self.channels, self.in_flight, schedule.round)).await
     }
 
     /// A sentence about the resources that were used.
@@ -55,7 +55,7 @@ impl Clients {
     }
 }
 
-/// Sends requests for some time. Answers after that time do not count.
+/// Sends requests for some time. Responses after that time do not count.
 async fn send(channels: &[Channel], in_flight: usize, length: Duration) -> anyhow::Result<Tally> {
     let end = Instant::now() + length;
     let mut running = JoinSet::new();
@@ -70,20 +70,20 @@ async fn run(mut client: OverlayNodeClient<Channel>, end: Instant) -> Tally {
     loop {
         let sent = Instant::now();
         let request = compat::Request { payload: PAYLOAD.into(), hops: Vec::new() };
-        let answer = client.forward(request).await;
-        let answered = Instant::now();
-        if answered >= end {
+        let response = client.forward(request).await;
+        let received = Instant::now();
+        if received >= end {
             return tally;
         }
-        match answer {
-            Ok(answer) if answer.get_ref().hops.len() == PLACES.len() => {
-                tally.answer(answered - sent);
+        match response {
+            Ok(response) if response.get_ref().hops.len() == PROCESSES.len() => {
+                tally.answer(received - sent);
             }
             Ok(_) => tally.partial += 1,
             Err(status) => match retry_delay(&status) {
                 Some(delay) => {
                     tally.rejected += 1;
-                    tokio::time::sleep(delay.min(end - answered)).await;
+                    tokio::time::sleep(delay.min(end - received)).await;
                 }
                 None => tally.fail(status).await,
             },
@@ -91,7 +91,7 @@ async fn run(mut client: OverlayNodeClient<Channel>, end: Instant) -> Tally {
     }
 }
 
-/// How long a client waits whose request was rejected because of a limit.
+/// Returns the retry delay if the request was rejected because of a limit.
 fn retry_delay(status: &Status) -> Option<Duration> {
     let info = status.get_details_retry_info().filter(|_| status.code() == Code::ResourceExhausted);
     info?.retry_delay

@@ -19,7 +19,7 @@ const TEAM_LEADER: &str = env!("CARGO_BIN_EXE_overlay-team-leader");
 const WORKER: &str = env!("CARGO_BIN_EXE_overlay-worker");
 
 /// The id and the binary of each process, and the indexes of those that it forwards to.
-pub(super) const PLACES: [(&str, &str, &[usize]); 6] = [
+pub(super) const PROCESSES: [(&str, &str, &[usize]); 6] = [
     ("A", LEADER, &[1, 4]),
     ("B", TEAM_LEADER, &[2]),
     ("C", WORKER, &[]),
@@ -28,8 +28,8 @@ pub(super) const PLACES: [(&str, &str, &[usize]); 6] = [
     ("F", WORKER, &[]),
 ];
 
-/// The complete answer of both, so that both carry the same bytes.
-const ANSWER: &str = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed";
+/// The complete response of our processes and of the relay, so that both carry the same bytes.
+const EXPECTED_RESULT: &str = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
@@ -38,8 +38,8 @@ const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 /// `OTEL_EXPORTER_OTLP_ENDPOINT` it sends spans.
 #[expect(clippy::disallowed_methods, reason = "no service, so it has no settings of its own")]
 pub(super) fn start_ours(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::Result<Process> {
-    let (id, binary, _) = PLACES[index];
-    let all = PLACES.iter().zip(addresses).map(|((id, ..), address)| format!("{id}={address}"));
+    let (id, binary, _) = PROCESSES[index];
+    let all = PROCESSES.iter().zip(addresses).map(|((id, ..), address)| format!("{id}={address}"));
     let mut command = Command::new(binary);
     command
         .env_clear()
@@ -51,45 +51,48 @@ pub(super) fn start_ours(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::R
 }
 
 pub(super) fn start_relay(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::Result<Process> {
-    let (id, _, next) = PLACES[index];
+    let (id, _, next) = PROCESSES[index];
     let next = next.iter().map(|&next| addresses[next]).collect();
     Peer::Relay { name: id.into(), address: addresses[index], next, routed: false }.start()
 }
 
 #[derive(Debug)]
 pub(super) struct Cluster {
-    /// In the order of [`PLACES`].
+    /// In the order of [`PROCESSES`].
     pub(super) processes: Vec<Process>,
     /// The address of A.
     pub(super) address: String,
 }
 
 impl Cluster {
-    /// Starts each process with `start`, and waits for a complete answer.
+    /// Starts each process with `start`, and waits for a complete response.
     pub(super) async fn start(
         start: fn(usize, &[SocketAddr; 6]) -> anyhow::Result<Process>,
     ) -> anyhow::Result<Self> {
         let addresses = free_addresses();
-        let processes = (0..PLACES.len()).map(|index| start(index, &addresses));
+        let processes = (0..PROCESSES.len()).map(|index| start(index, &addresses));
         let processes = processes.collect::<anyhow::Result<Vec<_>>>()?;
         let mut cluster = Self { processes, address: addresses[0].to_string() };
         cluster.complete().await?;
         Ok(cluster)
     }
 
-    /// Sends requests until all six processes take part, and checks the answer.
+    /// Sends requests until all six processes take part, and checks the response.
     async fn complete(&mut self) -> anyhow::Result<()> {
         loop {
             let last = tokio::time::timeout(REQUEST_DEADLINE, self.request()).await;
-            if let Ok(Ok(answer)) = &last
-                && answer.hops.len() == PLACES.len()
+            if let Ok(Ok(response)) = &last
+                && response.hops.len() == PROCESSES.len()
             {
-                let result = &answer.result;
-                ensure!(result == ANSWER, "A answers {result:?} instead of {ANSWER:?}");
+                let result = &response.result;
+                ensure!(
+                    result == EXPECTED_RESULT,
+                    "A returns {result:?} instead of {EXPECTED_RESULT:?}"
+                );
                 return Ok(());
             }
             for process in &mut self.processes {
-                let incomplete = || format!("no complete answer: {last:?}");
+                let incomplete = || format!("no complete response: {last:?}");
                 process.ensure_starting().with_context(incomplete)?;
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! The cost of a process without requests: start time, memory and processor time.
+//! The cost of a process without requests: start time, memory and CPU time.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,22 +9,22 @@ use testing::bench::process::{Process, free_addresses};
 use testing::bench::spread::Spread;
 use testing::bench::usage;
 
-use super::Pace;
+use super::Schedule;
 use super::cluster::{Cluster, start_ours};
 
 /// The memory of an idle process, in MiB.
 const MEMORY_GOAL: Goal = Goal::AtMost(8.0);
 /// From start to SERVING, in milliseconds.
 const START_GOAL: Goal = Goal::AtMost(30.0);
-/// The processor time of six idle processes, in percent of one core.
-const PROCESSOR_GOAL: Goal = Goal::AtMost(1.0);
-/// A cluster still connects for this long after its first complete answer.
-const SETTLING: Duration = Duration::from_secs(1);
+/// The CPU time of six idle processes, in percent of one core.
+const CPU_GOAL: Goal = Goal::AtMost(1.0);
+/// A cluster still connects for this long after its first complete response.
+const WARM_UP: Duration = Duration::from_secs(1);
 
-pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
+pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut section = Section::new("start and idle", "a bare tonic server with health");
-    let [ours, peer] = starts(pace).await?.map(Spread::of);
-    let what = format!("leader: start to SERVING, median of {}", pace.starts);
+    let [ours, peer] = starts(schedule).await?.map(Spread::of);
+    let what = format!("leader: start to SERVING, median of {}", schedule.starts);
     section.add(Figure::new(what, "ms", ours.median).against(peer.median).goal(START_GOAL));
     let range = |spread: Spread| format!("{:.1} to {:.1} ms", spread.min, spread.max);
     section.note(format!("the leader starts in {}, the peer in {}", range(ours), range(peer)));
@@ -32,21 +32,21 @@ pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
     let [address] = free_addresses();
     let mut peer = Peer::Health { address }.start()?;
     peer.serving(address, Duration::ZERO).await?;
-    tokio::time::sleep(SETTLING).await;
-    let used = usage::cpu_percent(&cluster.processes, pace.idle).await?;
+    tokio::time::sleep(WARM_UP).await;
+    let used = usage::cpu_percent(&cluster.processes, schedule.idle).await?;
     let memory = usage::largest_memory(&cluster.processes)?.resident;
     let peer = usage::memory(peer.pid())?.resident;
     let memory = Figure::new("largest process: resident", "MiB", memory);
     section.add(memory.against(peer).goal(MEMORY_GOAL));
-    let what = format!("six idle processes over {} s", pace.idle.as_secs());
-    section.add(Figure::new(what, "% of a core", used).goal(PROCESSOR_GOAL));
+    let what = format!("six idle processes over {} s", schedule.idle.as_secs());
+    section.add(Figure::new(what, "% of a core", used).goal(CPU_GOAL));
     Ok(vec![section])
 }
 
 /// Starts the leader and the peer in turn. Returns the times of each, in milliseconds.
-async fn starts(pace: Pace) -> anyhow::Result<[Vec<f64>; 2]> {
+async fn starts(schedule: Schedule) -> anyhow::Result<[Vec<f64>; 2]> {
     let (mut ours, mut peer) = (Vec::new(), Vec::new());
-    for _ in 0..pace.starts {
+    for _ in 0..schedule.starts {
         let addresses: [SocketAddr; 6] = free_addresses();
         let address = addresses[0];
         ours.push(start_time(start_ours(0, &addresses)?, address).await?);

@@ -31,7 +31,7 @@ struct Cli {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Start time, memory and processor time without requests
+    /// Start time, memory and CPU time without requests
     Idle,
     /// Requests per second and their latency, beside the relay
     Throughput,
@@ -41,7 +41,7 @@ enum Part {
 
 /// How long and how often everything is measured.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
+struct Schedule {
     rounds: usize,
     round: Duration,
     warm_up: Duration,
@@ -51,7 +51,7 @@ struct Pace {
     idle: Duration,
 }
 
-impl Pace {
+impl Schedule {
     const THOROUGH: Self = Self {
         rounds: 5,
         round: Duration::from_secs(3),
@@ -70,15 +70,15 @@ impl Pace {
 
 fn main() -> ExitCode {
     let Cli { options, peer } = Cli::parse();
-    let pace = if options.quick { Pace::QUICK } else { Pace::THOROUGH };
+    let schedule = if options.quick { Schedule::QUICK } else { Schedule::THOROUGH };
     bench::run(async {
         if let Some(peer) = peer {
             return peer.run().await;
         }
         let measure = async |part| match part {
-            Part::Idle => idle::measure(pace).await,
-            Part::Throughput => throughput::measure(pace).await,
-            Part::Overload => overload::measure(pace).await,
+            Part::Idle => idle::measure(schedule).await,
+            Part::Throughput => throughput::measure(schedule).await,
+            Part::Overload => overload::measure(schedule).await,
         };
         options.measure(measure).await
     })

@@ -1,10 +1,10 @@
 //! Requests through A to all six processes: rate, latency, and the resources that they use. Rounds
-//! of ours and of the relay take turns.
+//! of ours and of the relay alternate.
 
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::usage::largest_memory;
 
-use super::Pace;
+use super::Schedule;
 use super::clients::Clients;
 use super::cluster::{Cluster, start_ours, start_relay};
 
@@ -13,17 +13,17 @@ const IN_FLIGHT: [usize; 4] = [1, 16, 64, 100];
 /// The number of clients that the goal is for.
 const GOAL_IN_FLIGHT: usize = 64;
 
-pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
+pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let (ours, peer) = (Cluster::start(start_ours).await?, Cluster::start(start_relay).await?);
     let mut sections = Vec::new();
     for in_flight in IN_FLIGHT {
         let mut sides = [
-            Clients::start("ours", &ours, in_flight, pace).await?,
-            Clients::start("the relay", &peer, in_flight, pace).await?,
+            Clients::start("ours", &ours, in_flight, schedule).await?,
+            Clients::start("the relay", &peer, in_flight, schedule).await?,
         ];
-        for _ in 0..pace.rounds {
+        for _ in 0..schedule.rounds {
             for side in &mut sides {
-                side.round(pace).await?;
+                side.round(schedule).await?;
             }
         }
         sections.push(section(in_flight, &sides));
@@ -45,8 +45,8 @@ fn section(in_flight: usize, sides: &[Clients; 2]) -> Section {
     section.add(if is_goal { requests.goal(Goal::RatioAtLeast(1.0)) } else { requests });
     add_latencies(&mut section, ours, peer);
     let costs = [ours, peer].map(|side| side.rounds.cost_us());
-    for (index, who) in ["the six", "the client"].into_iter().enumerate() {
-        let what = format!("processor time a request, {who}");
+    for (index, side_name) in ["the six", "the client"].into_iter().enumerate() {
+        let what = format!("CPU time per request, {side_name}");
         section.add(Figure::new(what, "µs", costs[0][index]).against(costs[1][index]));
     }
     sides.iter().for_each(|side| section.note(side.note()));

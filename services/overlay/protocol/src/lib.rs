@@ -1,42 +1,45 @@
-//! The leader queue of processes A to F: a request enters at any process, is forwarded to the
-//! workers, and returns as one result that names the processes that did and did not contribute.
+//! Scatter-gather over a static overlay network, processes A to F: a request enters at any process,
+//! is forwarded to the workers, and returns as one result that names the processes that did and did
+//! not contribute.
 //!
 //! # Guarantees
 //!
-//! - A request is answered, rejected or expired exactly once, within its time limit.
+//! - A request completes, is rejected or expires exactly once, within its timeout.
 //! - A process has at most `active_limit` active requests. A leader queues at most `queue_limit`
 //!   more, with 256 MiB of payloads, in order of arrival. Further requests are rejected
 //!   immediately.
 //! - A request never visits a process twice.
-//! - A lost, slow or busy neighbour affects only its own contribution, and is named as missing. It
-//!   receives requests again as soon as heartbeats work in both directions.
+//! - A failed, slow or busy neighbour affects only its own contribution, and is named as missing.
+//!   It receives requests again as soon as heartbeats work in both directions.
 //!
 //! # Limits
 //!
 //! Nothing is durable: a crash loses the active requests of a process, and clients notice the
 //! broken connection. A duplicate message may cause the same work twice, which does not change the
-//! result. A neighbour counts as alive until its link breaks or it has been silent for `patience`.
-//! Processes with an empty part of a short payload are not asked. A worker with two leaders of its
-//! team would be asked by both.
+//! result. A neighbour counts as alive until its link breaks or it has been silent for
+//! `failure_timeout`. Processes with an empty part of a short payload receive no request. A worker
+//! with two leaders of its team would receive a request from both.
 //!
-//! The assignment is the *2-Host Distributed Leader-Queue System*. Its hops are the processes that
-//! a request has passed.
+//! The design comes from the course document *2-Host Distributed Leader-Queue System*
+//! (`docs/origin.md`). The *hops* of a request are the processes that it has passed.
 
+mod message;
 mod topology;
+mod view;
 mod work;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::{self, Debug};
 use std::time::Duration;
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use serde::{Deserialize, Serialize};
 
-pub use self::topology::{Place, Plan, Role, Topology};
+pub use self::message::Message;
+pub use self::topology::{Plan, ProcessInfo, Role, Target, Topology};
+pub use self::view::{Totals, View};
 pub use self::work::{
-    Detour, Missing, Operation, Part, Piece, Product, Range, Reason, Report, Task, Team, Teams,
-    Visit, WordCount,
+    Detour, Missing, Operation, Part, Range, Reason, Report, SubtreeHash, Task, Team, Teams, Visit,
+    WordCount, WorkResult,
 };
 use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 
@@ -58,56 +61,8 @@ pub struct Config {
     pub queue_limit: usize,
     /// Interval between two heartbeats to each neighbour.
     pub heartbeat: Duration,
-    /// Time without messages after which a neighbour counts as lost.
-    pub patience: Duration,
-}
-
-/// A message between neighbours.
-#[derive(Clone, Serialize, Deserialize)]
-pub enum Message {
-    /// Requests work.
-    Question {
-        /// Identifies the request.
-        request_id: RequestId,
-        /// The work.
-        task: Task,
-        /// The processes that it has passed, the sender last.
-        hops: Vec<NodeId>,
-    },
-    /// Answers a question.
-    Answer {
-        /// The ticket of the question.
-        request_id: RequestId,
-        /// The result, or why there is none.
-        outcome: Result<Report, Reason>,
-    },
-    /// Cancels a request.
-    Cancel(RequestId),
-    /// A heartbeat.
-    Heartbeat {
-        /// Whether the sender has recently received messages from the receiver. This detects links
-        /// that work in only one direction.
-        hears_you: bool,
-    },
-    /// The final heartbeat of a process that stops. It still answers earlier requests.
-    Leaving,
-}
-
-/// Omits the names of fields, to keep traces short.
-impl Debug for Message {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Question { request_id, task, hops } => {
-                write!(f, "Question({request_id:?}, {task:?}, {hops:?})")
-            }
-            Self::Answer { request_id, outcome } => {
-                write!(f, "Answer({request_id:?}, {outcome:?})")
-            }
-            Self::Cancel(request_id) => write!(f, "Cancel({request_id:?})"),
-            Self::Heartbeat { hears_you } => write!(f, "Heartbeat {{ hears_you: {hears_you} }}"),
-            Self::Leaving => f.write_str("Leaving"),
-        }
-    }
+    /// Time without messages after which a neighbour counts as down.
+    pub failure_timeout: Duration,
 }
 
 /// The timers of a process.
@@ -115,33 +70,33 @@ impl Debug for Message {
 pub enum Timer {
     /// Send heartbeats and check those of the neighbours.
     Heartbeat,
-    /// The time limit of a request has passed.
+    /// The deadline of a request has passed.
     Expire(RequestId),
 }
 
-/// A request of a local caller, with a ticket that the caller chose.
+/// A request of a local caller, with an id that the caller chose.
 #[derive(Debug)]
 pub enum Request {
     /// Forwards a task that has passed these processes.
     Forward(RequestId, Task, Vec<NodeId>),
-    /// Cancels the request with this ticket.
+    /// Cancels the request with this id.
     Cancel(RequestId),
     /// Notifies the neighbours that this process stops, so that they send no more requests.
     Leave,
     /// The result of the work in [`Notification::Work`].
-    Worked(RequestId, Product),
+    WorkDone(RequestId, WorkResult),
 }
 
 /// A notification for a local caller.
 #[derive(Debug)]
 pub enum Notification {
     /// The result of a request.
-    Answered(RequestId, Report),
+    Completed(RequestId, Report),
     /// The request was rejected because of a limit. Retry after this time.
-    Refused(RequestId, Duration),
+    Rejected(RequestId, Duration),
     /// The request expired before any work was done.
     Expired(RequestId),
-    /// Process this part, and return the result with [`Request::Worked`].
+    /// Process this part, and return the result with [`Request::WorkDone`].
     Work(RequestId, Operation, Part),
     /// An event for observers.
     Event(Event),
@@ -151,59 +106,13 @@ pub enum Notification {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A neighbour no longer sends heartbeats.
-    Lost(NodeId),
+    Down(NodeId),
     /// A neighbour is available again.
-    Found(NodeId),
+    Up(NodeId),
     /// A neighbour is stopping and receives no more requests.
     Left(NodeId),
     /// The queue is full. Reported again only after it was half empty.
     Full,
-}
-
-/// The state that observers see.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct View {
-    /// Its name.
-    pub id: String,
-    /// `leader`, `team_leader` or `worker`.
-    pub role: &'static str,
-    /// `green` or `pink`.
-    pub team: &'static str,
-    /// Active requests.
-    pub active: usize,
-    /// The limit of active requests.
-    pub active_limit: usize,
-    /// Queued requests.
-    pub queued: usize,
-    /// The limit of queued requests.
-    pub queue_limit: usize,
-    /// Time since the oldest queued request arrived, as of the latest step.
-    pub oldest_wait: Duration,
-    /// Statistics since the start.
-    pub totals: Totals,
-    /// The neighbours by name, and whether each is alive.
-    pub neighbours: Vec<(String, bool)>,
-}
-
-/// Statistics since the start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Totals {
-    /// Requests answered.
-    pub answered: u64,
-    /// Requests rejected because of a limit.
-    pub refused: u64,
-    /// Requests that expired in the queue.
-    pub expired: u64,
-    /// Requests cancelled by their callers.
-    pub cancelled: u64,
-    /// Processes that were missing in results.
-    pub missing: u64,
-    /// Invalid, duplicate or late messages.
-    pub ignored: u64,
-    /// Sum of the times from request to response.
-    pub total: Duration,
-    /// Sum of the times in the queue.
-    pub queued: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -214,7 +123,7 @@ enum Caller {
 
 /// A queued request.
 #[derive(Debug)]
-struct Waiting {
+struct QueuedRequest {
     request_id: RequestId,
     caller: Caller,
     task: Task,
@@ -225,24 +134,24 @@ struct Waiting {
 
 /// An active request.
 #[derive(Debug)]
-struct Flight {
+struct ActiveRequest {
     caller: Caller,
     operation: Operation,
     arrived: Duration,
     queued: Duration,
-    asked_by: Option<NodeId>,
-    asked: Vec<Asked>,
-    /// The number of results that are still missing, including our own.
+    parent: Option<NodeId>,
+    subrequests: Vec<Subrequest>,
+    /// The number of results that are still missing, including the local one.
     pending: usize,
     /// The part that this process works on.
-    own: Option<Range>,
-    /// Our own result, and the initially missing processes and detours.
+    local_part: Option<Range>,
+    /// The local result, and the initially missing processes and detours.
     report: Report,
 }
 
-/// A request to a neighbour and its outcome.
+/// A subrequest: the part of a request that was forwarded to one neighbour.
 #[derive(Debug)]
-struct Asked {
+struct Subrequest {
     peer: NodeId,
     request_id: RequestId,
     range: Range,
@@ -251,7 +160,7 @@ struct Asked {
 
 #[derive(Clone, Copy, Debug)]
 struct Neighbour {
-    heard: Duration,
+    last_heard: Duration,
     availability: Availability,
 }
 
@@ -259,10 +168,10 @@ struct Neighbour {
 enum Availability {
     /// It accepts requests.
     Alive,
-    /// It accepts no more requests but still answers earlier ones.
+    /// It accepts no more requests but still completes earlier ones.
     Leaving,
-    /// It is not expected to answer.
-    Lost,
+    /// It has failed or is unreachable.
+    Down,
 }
 
 /// A process of the overlay.
@@ -271,13 +180,13 @@ pub struct Overlay {
     config: Config,
     topology: Topology,
     neighbours: BTreeMap<NodeId, Neighbour>,
-    waiting: VecDeque<Waiting>,
-    flights: BTreeMap<RequestId, Flight>,
+    queue: VecDeque<QueuedRequest>,
+    active_requests: BTreeMap<RequestId, ActiveRequest>,
     /// The request of each caller, to detect duplicates and to find cancelled requests.
     callers: BTreeMap<Caller, RequestId>,
-    /// The active request that each request to a neighbour belongs to.
-    questions: BTreeMap<RequestId, RequestId>,
-    next: u64,
+    /// The active request that each subrequest belongs to.
+    subrequest_owners: BTreeMap<RequestId, RequestId>,
+    last_request_id: u64,
     leaving: bool,
     /// Whether the queue has been full and is still more than half full.
     was_full: bool,
@@ -301,7 +210,7 @@ impl Protocol for Overlay {
                 self.totals.ignored += 1;
             }
             Input::Message(from, message) => self.receive(from, message, out),
-            Input::Unreachable(peer) => self.mark_lost(peer, out),
+            Input::Unreachable(peer) => self.mark_down(peer, out),
             Input::Timeout(Timer::Heartbeat) => self.check_heartbeats(out),
             Input::Timeout(Timer::Expire(request_id)) => self.expire(request_id, out),
             Input::Request(Request::Forward(request_id, task, hops)) => {
@@ -314,8 +223,8 @@ impl Protocol for Overlay {
                 self.leaving = true;
                 self.send_heartbeats(out);
             }
-            Input::Request(Request::Worked(request_id, product)) => {
-                self.worked(request_id, product, out)
+            Input::Request(Request::WorkDone(request_id, result)) => {
+                self.on_work_done(request_id, result, out)
             }
         }
         self.start_queued(out);
@@ -323,45 +232,51 @@ impl Protocol for Overlay {
     }
 
     fn view(&self) -> View {
-        let place = self.topology.place(self.config.me);
+        let info = self.topology.process(self.config.me);
         View {
-            id: place.name.clone(),
-            role: place.role.name(),
-            team: place.team.name(),
-            active: self.flights.len(),
+            id: info.name.clone(),
+            role: info.role.name(),
+            team: info.team.name(),
+            active: self.active_requests.len(),
             active_limit: self.config.active_limit,
-            queued: self.waiting.len(),
+            queued: self.queue.len(),
             queue_limit: self.queue_limit(),
-            oldest_wait: self.waiting.front().map_or(Duration::ZERO, |w| self.now - w.arrived),
+            oldest_wait: self
+                .queue
+                .front()
+                .map_or(Duration::ZERO, |oldest| self.now - oldest.arrived),
             totals: self.totals,
-            neighbours: (place.neighbours.iter())
-                .map(|id| (self.topology.place(*id).name.clone(), self.is_alive(*id)))
+            neighbours: (info.neighbours.iter())
+                .map(|id| (self.topology.process(*id).name.clone(), self.is_alive(*id)))
                 .collect(),
         }
     }
 }
 
 impl Overlay {
-    /// Creates the state of a new process. RequestIds start at a random number, so that responses to
-    /// an earlier incarnation are ignored.
+    /// Creates the state of a new process. Request ids start at a random number, so that responses
+    /// to an earlier incarnation are ignored.
     ///
     /// # Panics
     ///
     /// The process or one of its neighbours is not in the topology.
     pub fn new(config: Config, topology: Topology, random: &mut StdRng) -> Self {
-        let presumed = Neighbour { heard: Duration::ZERO, availability: Availability::Alive };
-        let neighbours = topology.place(config.me).neighbours.iter();
-        let neighbours = neighbours.map(|&id| (id, presumed)).collect::<BTreeMap<_, _>>();
-        assert!(neighbours.keys().all(|id| topology.places.contains_key(id)), "known neighbours");
+        let initial = Neighbour { last_heard: Duration::ZERO, availability: Availability::Alive };
+        let neighbours = topology.process(config.me).neighbours.iter();
+        let neighbours = neighbours.map(|&id| (id, initial)).collect::<BTreeMap<_, _>>();
+        assert!(
+            neighbours.keys().all(|id| topology.processes.contains_key(id)),
+            "known neighbours"
+        );
         Self {
             config,
             topology,
             neighbours,
-            waiting: VecDeque::new(),
-            flights: BTreeMap::new(),
+            queue: VecDeque::new(),
+            active_requests: BTreeMap::new(),
             callers: BTreeMap::new(),
-            questions: BTreeMap::new(),
-            next: random.random(),
+            subrequest_owners: BTreeMap::new(),
+            last_request_id: random.random(),
             leaving: false,
             was_full: false,
             totals: Totals::default(),
@@ -370,7 +285,7 @@ impl Overlay {
     }
 
     fn role(&self) -> Role {
-        self.topology.place(self.config.me).role
+        self.topology.process(self.config.me).role
     }
 
     fn queue_limit(&self) -> usize {
@@ -381,9 +296,9 @@ impl Overlay {
         self.neighbours.get(&peer).is_some_and(|known| known.availability == Availability::Alive)
     }
 
-    fn request_id(&mut self) -> RequestId {
-        self.next = self.next.wrapping_add(1);
-        RequestId(self.next)
+    fn next_request_id(&mut self) -> RequestId {
+        self.last_request_id = self.last_request_id.wrapping_add(1);
+        RequestId(self.last_request_id)
     }
 
     // Heartbeats.
@@ -391,9 +306,9 @@ impl Overlay {
     fn check_heartbeats(&mut self, out: &mut Outbox<Self>) {
         out.arm(Timer::Heartbeat, self.config.heartbeat);
         let oldest = self.heartbeat_deadline();
-        let silent = self.neighbours.iter().filter(|(_, neighbour)| neighbour.heard < oldest);
+        let silent = self.neighbours.iter().filter(|(_, neighbour)| neighbour.last_heard < oldest);
         for peer in silent.map(|(&id, _)| id).collect::<Vec<_>>() {
-            self.mark_lost(peer, out);
+            self.mark_down(peer, out);
         }
         self.send_heartbeats(out);
     }
@@ -406,26 +321,28 @@ impl Overlay {
         let Some(neighbour) = self.neighbours.get(&peer) else { return };
         let message = match self.leaving {
             true => Message::Leaving,
-            false => Message::Heartbeat { hears_you: neighbour.heard >= self.heartbeat_deadline() },
+            false => {
+                Message::Heartbeat { two_way: neighbour.last_heard >= self.heartbeat_deadline() }
+            }
         };
         out.send(peer, message);
     }
 
     /// Returns the time after which a neighbour must have sent a message to count as alive.
     fn heartbeat_deadline(&self) -> Duration {
-        self.now.saturating_sub(self.config.patience)
+        self.now.saturating_sub(self.config.failure_timeout)
     }
 
     fn receive(&mut self, from: NodeId, message: Message, out: &mut Outbox<Self>) {
         let neighbour = self.neighbours.get_mut(&from).expect("the sender is a neighbour");
-        neighbour.heard = self.now;
+        neighbour.last_heard = self.now;
         match message {
-            Message::Heartbeat { hears_you: true }
+            Message::Heartbeat { two_way: true }
                 if neighbour.availability == Availability::Alive => {}
-            Message::Heartbeat { hears_you: true } => {
+            Message::Heartbeat { two_way: true } => {
                 neighbour.availability = Availability::Alive;
-                out.notify(Notification::Event(Event::Found(from)));
-                // It may still count this process as lost.
+                out.notify(Notification::Event(Event::Up(from)));
+                // It may still count this process as down.
                 self.send_heartbeat(from, out);
             }
             Message::Leaving if neighbour.availability == Availability::Alive => {
@@ -433,39 +350,39 @@ impl Overlay {
                 out.notify(Notification::Event(Event::Left(from)));
             }
             Message::Leaving => (),
-            Message::Heartbeat { hears_you: false } => self.mark_lost(from, out),
-            Message::Question { request_id, task, hops } => {
+            Message::Heartbeat { two_way: false } => self.mark_down(from, out),
+            Message::Request { request_id, task, hops } => {
                 self.admit(Caller::Peer(from, request_id), task, hops, out);
             }
-            Message::Answer { request_id, outcome } => {
-                self.answered(from, request_id, outcome, out)
+            Message::Response { request_id, outcome } => {
+                self.on_response(from, request_id, outcome, out)
             }
             Message::Cancel(request_id) => self.cancel(Caller::Peer(from, request_id), out),
         }
     }
 
-    /// Marks a neighbour as lost, and all requests to it as failed.
-    fn mark_lost(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
+    /// Marks a neighbour as down, and all requests to it as failed.
+    fn mark_down(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else {
             self.totals.ignored += 1;
             return;
         };
-        if neighbour.availability == Availability::Lost {
+        if neighbour.availability == Availability::Down {
             return;
         }
-        neighbour.availability = Availability::Lost;
-        out.notify(Notification::Event(Event::Lost(peer)));
-        let asked: Vec<_> = self
-            .flights
+        neighbour.availability = Availability::Down;
+        out.notify(Notification::Event(Event::Down(peer)));
+        let unfinished: Vec<_> = self
+            .active_requests
             .values()
-            .flat_map(|flight| &flight.asked)
-            .filter(|asked| asked.peer == peer && asked.outcome.is_none())
-            .map(|asked| asked.request_id)
+            .flat_map(|active| &active.subrequests)
+            .filter(|subrequest| subrequest.peer == peer && subrequest.outcome.is_none())
+            .map(|subrequest| subrequest.request_id)
             .collect();
-        for request_id in asked {
+        for request_id in unfinished {
             // The neighbour may be alive, with only its responses lost.
             out.send(peer, Message::Cancel(request_id));
-            self.answered(peer, request_id, Err(Reason::Unreachable), out);
+            self.on_response(peer, request_id, Err(Reason::Unreachable), out);
         }
     }
 
@@ -480,99 +397,112 @@ impl Overlay {
         if hops.contains(&self.config.me) {
             let part = (task.operation != Operation::Process).then(|| task.part.range());
             let missing = Missing { process: self.config.me, reason: Reason::Visited, part };
-            self.totals.answered += 1;
+            self.totals.completed += 1;
             self.totals.missing += 1;
             let report = Report { missing: vec![missing], ..Report::default() };
             self.reply(caller, Ok(report), out);
             return;
         }
-        if task.budget.is_zero() {
+        if task.timeout.is_zero() {
             self.totals.expired += 1;
-            self.reply(caller, Err(Reason::Late), out);
+            self.reply(caller, Err(Reason::TimedOut), out);
             return;
         }
-        let request_id = self.request_id();
+        let request_id = self.next_request_id();
         let arrived = self.now;
-        let expires = arrived.saturating_add(reserve_response_time(task.budget));
-        let waiting = Waiting { request_id, caller, task, hops, arrived, expires };
-        if self.flights.len() < self.config.active_limit {
+        let expires = arrived.saturating_add(reserve_response_time(task.timeout));
+        let request = QueuedRequest { request_id, caller, task, hops, arrived, expires };
+        if self.active_requests.len() < self.config.active_limit {
             out.arm(Timer::Expire(request_id), expires - arrived);
             self.callers.insert(caller, request_id);
-            self.begin(waiting, out);
-        } else if self.waiting.len() < self.queue_limit() && self.fits_in_queue(&waiting) {
+            self.start(request, out);
+        } else if self.queue.len() < self.queue_limit() && self.fits_in_queue(&request) {
             out.arm(Timer::Expire(request_id), expires - arrived);
             self.callers.insert(caller, request_id);
-            self.waiting.push_back(waiting);
-            if self.waiting.len() == self.queue_limit() && !self.was_full {
+            self.queue.push_back(request);
+            if self.queue.len() == self.queue_limit() && !self.was_full {
                 self.was_full = true;
                 out.notify(Notification::Event(Event::Full));
             }
         } else {
-            self.totals.refused += 1;
+            self.totals.rejected += 1;
             self.reply(caller, Err(Reason::Busy), out);
         }
     }
 
-    fn fits_in_queue(&self, waiting: &Waiting) -> bool {
-        let bytes = |waiting: &Waiting| waiting.task.part.bytes.len();
-        let held: usize = self.waiting.iter().map(bytes).sum();
-        held == 0 || held + bytes(waiting) <= QUEUE_BYTES_LIMIT
+    fn fits_in_queue(&self, request: &QueuedRequest) -> bool {
+        let bytes = |request: &QueuedRequest| request.task.part.bytes.len();
+        let queued_bytes: usize = self.queue.iter().map(bytes).sum();
+        queued_bytes == 0 || queued_bytes + bytes(request) <= QUEUE_BYTES_LIMIT
     }
 
-    fn begin(&mut self, waiting: Waiting, out: &mut Outbox<Self>) {
-        let mut flight = Flight {
-            caller: waiting.caller,
-            operation: waiting.task.operation,
-            arrived: waiting.arrived,
-            queued: self.now - waiting.arrived,
-            asked_by: waiting.hops.last().copied(),
-            asked: Vec::new(),
+    fn start(&mut self, request: QueuedRequest, out: &mut Outbox<Self>) {
+        let mut active = ActiveRequest {
+            caller: request.caller,
+            operation: request.task.operation,
+            arrived: request.arrived,
+            queued: self.now - request.arrived,
+            parent: request.hops.last().copied(),
+            subrequests: Vec::new(),
             pending: 0,
-            own: None,
+            local_part: None,
             report: Report::default(),
         };
-        let request_id = waiting.request_id;
+        let request_id = request.request_id;
         if self.role() != Role::Worker {
-            self.ask(waiting, &mut flight, out);
+            self.scatter(request, &mut active, out);
         } else {
-            flight.own = Some(waiting.task.part.range());
-            if waiting.task.operation != Operation::Process {
-                flight.pending = 1;
+            active.local_part = Some(request.task.part.range());
+            if request.task.operation != Operation::Process {
+                active.pending = 1;
                 out.notify(Notification::Work(
                     request_id,
-                    waiting.task.operation,
-                    waiting.task.part,
+                    request.task.operation,
+                    request.task.part,
                 ));
             }
         }
-        self.flights.insert(request_id, flight);
+        self.active_requests.insert(request_id, active);
         self.respond_if_complete(request_id, out);
     }
 
     /// Splits a task among the neighbours that serve it.
-    fn ask(&mut self, waiting: Waiting, flight: &mut Flight, out: &mut Outbox<Self>) {
-        let Waiting { request_id, task, mut hops, expires, .. } = waiting;
+    fn scatter(
+        &mut self,
+        request: QueuedRequest,
+        active: &mut ActiveRequest,
+        out: &mut Outbox<Self>,
+    ) {
+        let QueuedRequest { request_id, task, mut hops, expires, .. } = request;
         let alive = |id| self.is_alive(id);
         let plan = self.topology.plan(self.config.me, task.teams, &hops, task.detour, alive);
-        flight.report.missing = plan.missing;
-        flight.report.detours = plan.detours;
+        active.report.missing = plan.missing;
+        active.report.detours = plan.detours;
         hops.push(self.config.me);
-        let weights: Vec<_> = plan.asks.iter().map(|&(_, _, workers)| workers).collect();
+        let weights: Vec<_> = plan.targets.iter().map(|target| target.workers).collect();
         let parts = task.part.split(task.operation, &weights);
-        for ((peer, teams, _), part) in plan.asks.into_iter().zip(parts) {
+        for (Target { peer, teams, .. }, part) in plan.targets.into_iter().zip(parts) {
             if part.bytes.is_empty() && !task.part.bytes.is_empty() {
                 continue;
             }
-            let question = self.request_id();
-            self.questions.insert(question, request_id);
+            let subrequest_id = self.next_request_id();
+            self.subrequest_owners.insert(subrequest_id, request_id);
             let range = part.range();
-            flight.asked.push(Asked { peer, request_id: question, range, outcome: None });
-            let task = Task { teams, part, budget: expires - self.now, ..task };
-            out.send(peer, Message::Question { request_id: question, task, hops: hops.clone() });
+            active.subrequests.push(Subrequest {
+                peer,
+                request_id: subrequest_id,
+                range,
+                outcome: None,
+            });
+            let task = Task { teams, part, timeout: expires - self.now, ..task };
+            out.send(
+                peer,
+                Message::Request { request_id: subrequest_id, task, hops: hops.clone() },
+            );
         }
-        flight.pending = flight.asked.len();
-        if flight.asked.is_empty() && task.operation != Operation::Process {
-            self.report_missing_part(&mut flight.report, task.part.range());
+        active.pending = active.subrequests.len();
+        if active.subrequests.is_empty() && task.operation != Operation::Process {
+            self.report_missing_part(&mut active.report, task.part.range());
         }
     }
 
@@ -589,53 +519,54 @@ impl Overlay {
 
     // Responses.
 
-    fn answered(
+    fn on_response(
         &mut self,
         from: NodeId,
-        question: RequestId,
+        subrequest_id: RequestId,
         outcome: Result<Report, Reason>,
         out: &mut Outbox<Self>,
     ) {
-        let flight = self.questions.get(&question).copied();
-        let flight =
-            flight.and_then(|request_id| Some((request_id, self.flights.get_mut(&request_id)?)));
-        let asked = flight.and_then(|(request_id, flight)| {
-            let asked = flight.asked.iter_mut().find(|asked| asked.request_id == question)?;
-            (asked.peer == from).then_some((request_id, asked, &mut flight.pending))
+        let active = self.subrequest_owners.get(&subrequest_id).copied();
+        let active = active
+            .and_then(|request_id| Some((request_id, self.active_requests.get_mut(&request_id)?)));
+        let subrequest = active.and_then(|(request_id, active)| {
+            let subrequest =
+                active.subrequests.iter_mut().find(|it| it.request_id == subrequest_id)?;
+            (subrequest.peer == from).then_some((request_id, subrequest, &mut active.pending))
         });
-        let Some((request_id, asked, pending)) = asked else {
+        let Some((request_id, subrequest, pending)) = subrequest else {
             // The response is late, duplicate, or from the wrong neighbour.
             self.totals.ignored += 1;
             return;
         };
-        asked.outcome = Some(outcome);
+        subrequest.outcome = Some(outcome);
         *pending -= 1;
-        self.questions.remove(&question);
+        self.subrequest_owners.remove(&subrequest_id);
         self.respond_if_complete(request_id, out);
     }
 
-    fn worked(&mut self, request_id: RequestId, product: Product, out: &mut Outbox<Self>) {
-        let Some(flight) = self.flights.get_mut(&request_id) else {
+    fn on_work_done(&mut self, request_id: RequestId, result: WorkResult, out: &mut Outbox<Self>) {
+        let Some(active) = self.active_requests.get_mut(&request_id) else {
             // The request was cancelled or has expired.
             self.totals.ignored += 1;
             return;
         };
-        assert_eq!(flight.pending, 1, "a worker waits for its own work alone");
-        flight.pending = 0;
-        flight.report.produce(product);
+        assert_eq!(active.pending, 1, "a worker waits only for its own work");
+        active.pending = 0;
+        active.report.add_result(result);
         self.respond_if_complete(request_id, out);
     }
 
     fn respond_if_complete(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
-        if self.flights.get(&request_id).is_some_and(|flight| flight.pending == 0) {
-            let flight = self.flights.remove(&request_id).expect("it is there");
+        if self.active_requests.get(&request_id).is_some_and(|active| active.pending == 0) {
+            let active = self.active_requests.remove(&request_id).expect("it was just found");
             out.disarm(Timer::Expire(request_id));
-            self.callers.remove(&flight.caller);
-            let caller = flight.caller;
-            self.totals.answered += 1;
-            self.totals.total += self.now - flight.arrived;
-            self.totals.queued += flight.queued;
-            let report = self.report(flight);
+            self.callers.remove(&active.caller);
+            let caller = active.caller;
+            self.totals.completed += 1;
+            self.totals.total += self.now - active.arrived;
+            self.totals.queued += active.queued;
+            let report = self.gather(active);
             self.totals.missing += report.missing.len() as u64;
             self.reply(caller, Ok(report), out);
         }
@@ -643,47 +574,47 @@ impl Overlay {
 
     /// Starts queued requests in order while the limit allows it.
     fn start_queued(&mut self, out: &mut Outbox<Self>) {
-        while self.flights.len() < self.config.active_limit {
-            let Some(waiting) = self.waiting.pop_front() else { break };
-            if self.now < waiting.expires {
-                self.begin(waiting, out);
+        while self.active_requests.len() < self.config.active_limit {
+            let Some(request) = self.queue.pop_front() else { break };
+            if self.now < request.expires {
+                self.start(request, out);
             } else {
                 // The timer is late because the process was paused.
-                out.disarm(Timer::Expire(waiting.request_id));
-                self.reject_expired(waiting, out);
+                out.disarm(Timer::Expire(request.request_id));
+                self.reject_expired(request, out);
             }
         }
-        self.was_full &= self.waiting.len() > self.queue_limit() / 2;
+        self.was_full &= self.queue.len() > self.queue_limit() / 2;
     }
 
     /// Combines the results in the order of the neighbours.
-    fn report(&self, flight: Flight) -> Report {
-        let place = self.topology.place(self.config.me);
-        let mut report = flight.report;
-        if place.role != Role::Worker || flight.own.is_some() {
+    fn gather(&self, active: ActiveRequest) -> Report {
+        let info = self.topology.process(self.config.me);
+        let mut report = active.report;
+        if info.role != Role::Worker || active.local_part.is_some() {
             report.visits.push(Visit {
                 process: self.config.me,
-                asked_by: flight.asked_by,
-                queued: flight.queued,
-                total: self.now - flight.arrived,
-                part: flight.own,
+                parent: active.parent,
+                queued: active.queued,
+                total: self.now - active.arrived,
+                part: active.local_part,
             });
         }
-        if flight.operation == Operation::Process && place.role != Role::Worker {
-            report.text = format!("{}|", place.name);
+        if active.operation == Operation::Process && info.role != Role::Worker {
+            report.text = format!("{}|", info.name);
         }
-        for asked in flight.asked {
-            match asked.outcome.unwrap_or(Err(Reason::Late)) {
-                Ok(answer) => report.merge(answer),
+        for subrequest in active.subrequests {
+            match subrequest.outcome.unwrap_or(Err(Reason::TimedOut)) {
+                Ok(response) => report.merge(response),
                 Err(reason) => {
-                    let split = flight.operation != Operation::Process;
-                    let part = split.then_some(asked.range);
-                    report.missing.push(Missing { process: asked.peer, reason, part });
+                    let split = active.operation != Operation::Process;
+                    let part = split.then_some(subrequest.range);
+                    report.missing.push(Missing { process: subrequest.peer, reason, part });
                 }
             }
         }
-        if flight.operation == Operation::Process && place.role != Role::Leader {
-            let text = format!("{}-processed", place.name);
+        if active.operation == Operation::Process && info.role != Role::Leader {
+            let text = format!("{}-processed", info.name);
             report.merge(Report { text, ..Report::default() });
         }
         report
@@ -692,28 +623,28 @@ impl Overlay {
     fn reply(&mut self, to: Caller, outcome: Result<Report, Reason>, out: &mut Outbox<Self>) {
         match (to, outcome) {
             (Caller::Peer(peer, request_id), outcome) => {
-                out.send(peer, Message::Answer { request_id, outcome });
+                out.send(peer, Message::Response { request_id, outcome });
             }
             (Caller::Local(request_id), Ok(report)) => {
-                out.notify(Notification::Answered(request_id, report))
+                out.notify(Notification::Completed(request_id, report))
             }
             (Caller::Local(request_id), Err(Reason::Busy)) => {
-                out.notify(Notification::Refused(request_id, self.retry_after()));
+                out.notify(Notification::Rejected(request_id, self.retry_after()));
             }
             (
                 Caller::Local(request_id),
-                Err(Reason::Late | Reason::Unreachable | Reason::Visited),
+                Err(Reason::TimedOut | Reason::Unreachable | Reason::Visited),
             ) => out.notify(Notification::Expired(request_id)),
         }
     }
 
     /// Estimates the time to process half of all current requests.
     fn retry_after(&self) -> Duration {
-        let answered = u32::try_from(self.totals.answered).unwrap_or(u32::MAX).max(1);
-        let in_hand = self.totals.total.saturating_sub(self.totals.queued) / answered;
-        let ahead = self.flights.len() + self.waiting.len();
+        let completed = u32::try_from(self.totals.completed).unwrap_or(u32::MAX).max(1);
+        let service_time = self.totals.total.saturating_sub(self.totals.queued) / completed;
+        let ahead = self.active_requests.len() + self.queue.len();
         let rounds = ahead.div_ceil(2 * self.config.active_limit.max(1));
-        let after = in_hand * u32::try_from(rounds).unwrap_or(u32::MAX);
+        let after = service_time * u32::try_from(rounds).unwrap_or(u32::MAX);
         after.clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY)
     }
 
@@ -721,51 +652,53 @@ impl Overlay {
 
     /// Ends an expired request: a queued one fails, and an active one returns its partial result.
     fn expire(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
-        if let Some(flight) = self.flights.get_mut(&request_id) {
-            if flight.own.is_some() {
-                // Our own result is late, so this process counts as missing.
-                let (process, part) = (self.config.me, flight.own.take());
-                flight.report.missing.push(Missing { process, reason: Reason::Late, part });
+        if let Some(active) = self.active_requests.get_mut(&request_id) {
+            if active.local_part.is_some() {
+                // The local work has timed out, so this process counts as missing.
+                let (process, part) = (self.config.me, active.local_part.take());
+                active.report.missing.push(Missing { process, reason: Reason::TimedOut, part });
             }
-            flight.pending = 0;
+            active.pending = 0;
             self.cancel_pending(request_id, out);
             self.respond_if_complete(request_id, out);
-        } else if let Some(index) = self.waiting.iter().position(|w| w.request_id == request_id) {
-            let waiting = self.waiting.remove(index).expect("it is there");
-            self.reject_expired(waiting, out);
+        } else if let Some(index) =
+            self.queue.iter().position(|queued| queued.request_id == request_id)
+        {
+            let request = self.queue.remove(index).expect("it was just found");
+            self.reject_expired(request, out);
         }
     }
 
-    fn reject_expired(&mut self, waiting: Waiting, out: &mut Outbox<Self>) {
-        self.callers.remove(&waiting.caller);
+    fn reject_expired(&mut self, request: QueuedRequest, out: &mut Outbox<Self>) {
+        self.callers.remove(&request.caller);
         self.totals.expired += 1;
-        self.reply(waiting.caller, Err(Reason::Late), out);
+        self.reply(request.caller, Err(Reason::TimedOut), out);
     }
 
     fn cancel(&mut self, caller: Caller, out: &mut Outbox<Self>) {
         let Some(request_id) = self.callers.remove(&caller) else {
-            // The request was already answered.
+            // The request has already completed.
             self.totals.ignored += 1;
             return;
         };
         self.totals.cancelled += 1;
         out.disarm(Timer::Expire(request_id));
-        self.waiting.retain(|waiting| waiting.request_id != request_id);
+        self.queue.retain(|request| request.request_id != request_id);
         self.cancel_pending(request_id, out);
-        self.flights.remove(&request_id);
+        self.active_requests.remove(&request_id);
     }
 
     /// Cancels all pending requests to neighbours.
     fn cancel_pending(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
-        let Some(flight) = self.flights.get(&request_id) else { return };
-        for asked in flight.asked.iter().filter(|asked| asked.outcome.is_none()) {
-            self.questions.remove(&asked.request_id);
-            out.send(asked.peer, Message::Cancel(asked.request_id));
+        let Some(active) = self.active_requests.get(&request_id) else { return };
+        for subrequest in active.subrequests.iter().filter(|it| it.outcome.is_none()) {
+            self.subrequest_owners.remove(&subrequest.request_id);
+            out.send(subrequest.peer, Message::Cancel(subrequest.request_id));
         }
     }
 
     fn assert_invariants(&self) {
-        let (active, queued) = (self.flights.len(), self.waiting.len());
+        let (active, queued) = (self.active_requests.len(), self.queue.len());
         assert!(active <= self.config.active_limit, "active requests exceed the limit");
         assert!(queued <= self.queue_limit(), "queued requests exceed the limit");
         assert!(
@@ -773,11 +706,14 @@ impl Overlay {
             "requests are queued only at the limit"
         );
         assert_eq!(self.callers.len(), active + queued, "each request has a caller");
-        assert!(active > 0 || self.questions.is_empty(), "each question belongs to a request");
+        assert!(
+            active > 0 || self.subrequest_owners.is_empty(),
+            "each subrequest belongs to a request"
+        );
     }
 }
 
-/// Reserves some time, so that the response arrives within the budget.
-fn reserve_response_time(budget: Duration) -> Duration {
-    budget - (budget / 10).min(Duration::from_millis(25))
+/// Reserves some time, so that the response arrives within the timeout.
+fn reserve_response_time(timeout: Duration) -> Duration {
+    timeout - (timeout / 10).min(Duration::from_millis(25))
 }

@@ -20,7 +20,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns the name in the assignment.
+    /// Returns the name in the configuration file.
     pub fn name(self) -> &'static str {
         match self {
             Self::Leader => "leader",
@@ -32,7 +32,7 @@ impl Role {
 
 /// A process in the topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ProcessInfo {
     /// Its name, such as `A`.
     pub name: String,
     /// Its role.
@@ -47,14 +47,25 @@ pub struct Place {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
     /// The processes.
-    pub places: BTreeMap<NodeId, Place>,
+    pub processes: BTreeMap<NodeId, ProcessInfo>,
+}
+
+/// A neighbour that receives a request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Target {
+    /// The neighbour.
+    pub peer: NodeId,
+    /// The teams that it serves in this request.
+    pub teams: Teams,
+    /// The number of workers that it reaches, at least 1. Its part is proportional to this.
+    pub workers: usize,
 }
 
 /// The neighbours that receive a request, those that are unavailable, and the detours.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The neighbours, their teams, and the number of workers that serve them.
-    pub asks: Vec<(NodeId, Teams, usize)>,
+    /// The neighbours that receive the request.
+    pub targets: Vec<Target>,
     /// Processes that are missing from the start.
     pub missing: Vec<Missing>,
     /// Teams that are reached without their leader.
@@ -64,7 +75,7 @@ pub struct Plan {
 impl Topology {
     /// Returns the process with this name.
     pub fn named(&self, name: &str) -> Option<NodeId> {
-        self.places.iter().find(|(_, place)| place.name == name).map(|(&id, _)| id)
+        self.processes.iter().find(|(_, info)| info.name == name).map(|(&id, _)| id)
     }
 
     /// Returns a process.
@@ -72,31 +83,31 @@ impl Topology {
     /// # Panics
     ///
     /// The process is not in this topology.
-    pub fn place(&self, id: NodeId) -> &Place {
-        self.places.get(&id).expect("a process of this topology")
+    pub fn process(&self, id: NodeId) -> &ProcessInfo {
+        self.processes.get(&id).expect("a process of this topology")
     }
 
     /// Returns the default teams of a request: all at a leader, otherwise the process's own.
     pub fn served_by_default(&self, id: NodeId) -> Teams {
-        let place = self.place(id);
-        if place.role == Role::Leader { Teams::BOTH } else { place.team.into() }
+        let info = self.process(id);
+        if info.role == Role::Leader { Teams::BOTH } else { info.team.into() }
     }
 
     /// Whether a process can serve a team: a leader serves all, a team leader those of its
     /// neighbouring workers, and a worker its own.
     pub fn serves(&self, id: NodeId, team: Team) -> bool {
-        let place = self.place(id);
-        match place.role {
+        let info = self.process(id);
+        match info.role {
             Role::Leader => true,
-            Role::TeamLeader => place.team == team || self.workers(id, team.into()).count() > 0,
-            Role::Worker => place.team == team,
+            Role::TeamLeader => info.team == team || self.workers(id, team.into()).count() > 0,
+            Role::Worker => info.team == team,
         }
     }
 
     fn workers(&self, id: NodeId, teams: Teams) -> impl Iterator<Item = NodeId> + '_ {
-        self.place(id).neighbours.iter().copied().filter(move |&next| {
-            let place = self.place(next);
-            place.role == Role::Worker && teams.contains(place.team)
+        self.process(id).neighbours.iter().copied().filter(move |&next| {
+            let info = self.process(next);
+            info.role == Role::Worker && teams.contains(info.team)
         })
     }
 
@@ -112,25 +123,25 @@ impl Topology {
     ) -> Plan {
         let mut plan = Plan::default();
         let mut wanted: BTreeMap<NodeId, Teams> = BTreeMap::new();
-        let mut lost = BTreeSet::new();
+        let mut down = BTreeSet::new();
         for next in self.children(me, teams) {
             if hops.contains(&next) {
                 plan.missing.push(Missing { process: next, reason: Reason::Visited, part: None });
             } else if !alive(next) {
                 let reason = Reason::Unreachable;
                 plan.missing.push(Missing { process: next, reason, part: None });
-                lost.insert(next);
+                down.insert(next);
             } else {
-                wanted.insert(next, self.place(next).team.into());
+                wanted.insert(next, self.process(next).team.into());
             }
         }
         if detour {
-            self.detour(me, hops, &alive, &lost, &mut wanted, &mut plan);
+            self.detour(me, hops, &alive, &down, &mut wanted, &mut plan);
         }
-        for next in &self.place(me).neighbours {
+        for next in &self.process(me).neighbours {
             if let Some(&teams) = wanted.get(next) {
                 let workers = self.workers(*next, teams).filter(|id| !hops.contains(id)).count();
-                plan.asks.push((*next, teams, workers.max(1)));
+                plan.targets.push(Target { peer: *next, teams, workers: workers.max(1) });
             }
         }
         plan
@@ -138,10 +149,10 @@ impl Topology {
 
     /// Returns the neighbours that receive a request if all are available.
     fn children(&self, me: NodeId, teams: Teams) -> impl Iterator<Item = NodeId> + '_ {
-        let place = self.place(me);
-        place.neighbours.iter().copied().filter(move |&id| {
-            let next = self.place(id);
-            place.role < next.role && teams.contains(next.team)
+        let info = self.process(me);
+        info.neighbours.iter().copied().filter(move |&id| {
+            let next = self.process(id);
+            info.role < next.role && teams.contains(next.team)
         })
     }
 
@@ -152,34 +163,34 @@ impl Topology {
         me: NodeId,
         hops: &[NodeId],
         alive: &impl Fn(NodeId) -> bool,
-        lost: &BTreeSet<NodeId>,
+        down: &BTreeSet<NodeId>,
         wanted: &mut BTreeMap<NodeId, Teams>,
         plan: &mut Plan,
     ) {
         for team in Team::ALL {
             let leads = |id: &NodeId| {
-                let place = self.place(*id);
-                place.role == Role::TeamLeader && place.team == team
+                let info = self.process(*id);
+                info.role == Role::TeamLeader && info.team == team
             };
-            if wanted.keys().any(leads) || !lost.iter().any(leads) {
+            if wanted.keys().any(leads) || !down.iter().any(leads) {
                 continue;
             }
-            let through = self.place(me).neighbours.iter().copied().find(|&next| {
-                let can = alive(next) && !hops.contains(&next);
-                let leads = self.place(next).role == Role::TeamLeader;
-                can && leads && self.workers(next, team.into()).any(|id| !hops.contains(&id))
+            let through = self.process(me).neighbours.iter().copied().find(|&next| {
+                let is_usable = alive(next) && !hops.contains(&next);
+                let leads = self.process(next).role == Role::TeamLeader;
+                is_usable && leads && self.workers(next, team.into()).any(|id| !hops.contains(&id))
             });
             let Some(through) = through else { continue };
             wanted.entry(through).or_default().insert(team);
             plan.detours.push(Detour { team, through });
-            let mut behind = BTreeSet::new();
-            for &leader in lost.iter().filter(|id| leads(id)) {
-                behind.extend(self.workers(leader, team.into()));
+            let mut unreached = BTreeSet::new();
+            for &leader in down.iter().filter(|id| leads(id)) {
+                unreached.extend(self.workers(leader, team.into()));
             }
             for worker in self.workers(through, team.into()) {
-                behind.remove(&worker);
+                unreached.remove(&worker);
             }
-            plan.missing.extend(behind.into_iter().map(|process| {
+            plan.missing.extend(unreached.into_iter().map(|process| {
                 let visited = hops.contains(&process);
                 let reason = if visited { Reason::Visited } else { Reason::Unreachable };
                 Missing { process, reason, part: None }
@@ -187,22 +198,22 @@ impl Topology {
         }
     }
 
-    /// Returns the topology in the assignment: A to F are n1 to n6.
+    /// Returns the topology of the course document (`docs/origin.md`): A to F are n1 to n6.
     pub fn two_hosts() -> Self {
-        let place = |name: &str, role, team, neighbours: &[u64]| Place {
+        let info = |name: &str, role, team, neighbours: &[u64]| ProcessInfo {
             name: name.into(),
             role,
             team,
             neighbours: neighbours.iter().copied().map(NodeId).collect(),
         };
-        let places = [
-            place("A", Role::Leader, Team::Green, &[2, 5]),
-            place("B", Role::TeamLeader, Team::Green, &[1, 3, 4]),
-            place("C", Role::Worker, Team::Green, &[2]),
-            place("D", Role::Worker, Team::Pink, &[2, 5]),
-            place("E", Role::TeamLeader, Team::Pink, &[1, 6, 4]),
-            place("F", Role::Worker, Team::Pink, &[5]),
+        let processes = [
+            info("A", Role::Leader, Team::Green, &[2, 5]),
+            info("B", Role::TeamLeader, Team::Green, &[1, 3, 4]),
+            info("C", Role::Worker, Team::Green, &[2]),
+            info("D", Role::Worker, Team::Pink, &[2, 5]),
+            info("E", Role::TeamLeader, Team::Pink, &[1, 6, 4]),
+            info("F", Role::Worker, Team::Pink, &[5]),
         ];
-        Self { places: (1..).map(NodeId).zip(places).collect() }
+        Self { processes: (1..).map(NodeId).zip(processes).collect() }
     }
 }

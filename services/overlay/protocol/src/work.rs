@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 /// How to process a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Every process adds its name to a text, as in the assignment. The payload is not split.
+    /// Every process adds its name to a text, as in the course document (`docs/origin.md`). The
+    /// payload is not split.
     Process,
     /// Counts lines, words and bytes. The payload is split between words.
     WordCount,
@@ -18,7 +19,7 @@ pub enum Operation {
     Digest,
 }
 
-/// A team in the assignment.
+/// A team of processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Team {
     /// A, B and C.
@@ -31,7 +32,7 @@ impl Team {
     /// Every team.
     pub const ALL: [Self; 2] = [Self::Green, Self::Pink];
 
-    /// Returns the name in the assignment.
+    /// Returns the name in the configuration file.
     pub fn name(self) -> &'static str {
         match self {
             Self::Green => "green",
@@ -119,7 +120,7 @@ impl Debug for Part {
 impl Part {
     /// Digests are split at multiples of this many bytes. This is a subtree of the hash that uses
     /// its vector instructions well.
-    pub const DIGEST_GRAIN: u64 = 16 * 1024;
+    pub const DIGEST_BLOCK_SIZE: u64 = 16 * 1024;
 
     /// Creates a part with the whole payload.
     pub fn whole(bytes: Bytes) -> Self {
@@ -136,17 +137,17 @@ impl Part {
     pub fn split(&self, operation: Operation, weights: &[usize]) -> Vec<Self> {
         let sum: usize = weights.iter().sum();
         let mut parts = Vec::with_capacity(weights.len());
-        let (mut start, mut passed) = (0, 0);
+        let (mut start, mut weight_so_far) = (0, 0);
         for (index, weight) in weights.iter().enumerate() {
-            passed += weight;
+            weight_so_far += weight;
             let end = match operation {
                 Operation::Process => {
                     parts.push(self.clone());
                     continue;
                 }
                 _ if index + 1 == weights.len() => self.bytes.len(),
-                Operation::WordCount => self.word_boundary(self.bytes.len() * passed / sum),
-                Operation::Digest => self.grain_boundary(self.bytes.len() * passed / sum),
+                Operation::WordCount => self.word_boundary(self.bytes.len() * weight_so_far / sum),
+                Operation::Digest => self.block_boundary(self.bytes.len() * weight_so_far / sum),
             };
             let end = end.max(start);
             let bytes = self.bytes.slice(start..end);
@@ -156,21 +157,21 @@ impl Part {
         parts
     }
 
-    /// Returns the first position at or after `wish` that does not split a word.
-    fn word_boundary(&self, wish: usize) -> usize {
-        let inside = wish > 0 && !self.bytes[wish - 1].is_ascii_whitespace();
+    /// Returns the first position at or after `target` that does not split a word.
+    fn word_boundary(&self, target: usize) -> usize {
+        let inside = target > 0 && !self.bytes[target - 1].is_ascii_whitespace();
         if !inside {
-            return wish;
+            return target;
         }
-        let rest = &self.bytes[wish..];
-        rest.iter().position(u8::is_ascii_whitespace).map_or(self.bytes.len(), |at| wish + at)
+        let rest = &self.bytes[target..];
+        rest.iter().position(u8::is_ascii_whitespace).map_or(self.bytes.len(), |at| target + at)
     }
 
-    /// Returns the position nearest to `wish` that is a multiple of the grain.
-    fn grain_boundary(&self, wish: usize) -> usize {
-        let absolute = self.offset + wish as u64 + Self::DIGEST_GRAIN / 2;
-        let cut = absolute - absolute % Self::DIGEST_GRAIN;
-        (cut.saturating_sub(self.offset) as usize).min(self.bytes.len())
+    /// Returns the position nearest to `target` that is a multiple of [`Self::DIGEST_BLOCK_SIZE`].
+    fn block_boundary(&self, target: usize) -> usize {
+        let absolute = self.offset + target as u64 + Self::DIGEST_BLOCK_SIZE / 2;
+        let boundary = absolute - absolute % Self::DIGEST_BLOCK_SIZE;
+        (boundary.saturating_sub(self.offset) as usize).min(self.bytes.len())
     }
 }
 
@@ -182,21 +183,21 @@ pub struct Task {
     /// The teams that take part.
     pub teams: Teams,
     /// Whether a team without an available leader may be reached through another team leader. The
-    /// service in the assignment cannot report this, so it does not allow it.
+    /// compat service cannot report this, so it does not allow it.
     pub detour: bool,
     /// The part of the payload.
     pub part: Part,
-    /// The remaining time.
-    pub budget: Duration,
+    /// The time until the deadline.
+    pub timeout: Duration,
     /// The trace it belongs to.
     pub trace: Trace,
 }
 
 impl Debug for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { operation, teams, detour, part, budget, trace: _ } = self;
-        let way = if *detour { "" } else { " without detour" };
-        write!(f, "{operation:?} {part:?} for {teams:?}{way} within {budget:?}")
+        let Self { operation, teams, detour, part, timeout, trace: _ } = self;
+        let restriction = if *detour { "" } else { " without detour" };
+        write!(f, "{operation:?} {part:?} for {teams:?}{restriction} within {timeout:?}")
     }
 }
 
@@ -219,14 +220,14 @@ impl Debug for WordCount {
 
 /// The hash of a subtree of the payload's BLAKE3 tree.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piece {
+pub struct SubtreeHash {
     /// The range of the subtree.
     pub range: Range,
     /// Its chaining value, or the digest if it covers the whole payload.
     pub value: [u8; 32],
 }
 
-impl Debug for Piece {
+impl Debug for SubtreeHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.range.fmt(f)
     }
@@ -234,11 +235,11 @@ impl Debug for Piece {
 
 /// The result of a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Product {
+pub enum WorkResult {
     /// The result of [`Operation::WordCount`].
     Count(WordCount),
     /// The result of [`Operation::Digest`], ordered by offset.
-    Pieces(Vec<Piece>),
+    Subtrees(Vec<SubtreeHash>),
 }
 
 /// The contribution of a process to a result.
@@ -247,7 +248,7 @@ pub struct Visit {
     /// The process.
     pub process: NodeId,
     /// The process that forwarded the request. `None` for a client.
-    pub asked_by: Option<NodeId>,
+    pub parent: Option<NodeId>,
     /// Time in its queue.
     pub queued: Duration,
     /// Time from request to response, including the queue.
@@ -258,9 +259,9 @@ pub struct Visit {
 
 impl Debug for Visit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { process, asked_by, queued, total, part } = self;
+        let Self { process, parent, queued, total, part } = self;
         write!(f, "{process}")?;
-        asked_by.iter().try_for_each(|by| write!(f, " for {by}"))?;
+        parent.iter().try_for_each(|parent_id| write!(f, " for {parent_id}"))?;
         part.iter().try_for_each(|part| write!(f, " {part:?}"))?;
         write!(f, " in {total:?}")?;
         if queued.is_zero() { Ok(()) } else { write!(f, " after {queued:?} in the queue") }
@@ -270,10 +271,10 @@ impl Debug for Visit {
 /// Why a process did not contribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
-    /// It is lost, or it has no neighbour to ask.
+    /// It is down, or it has no neighbour to forward to.
     Unreachable,
-    /// It is alive but did not answer in time.
-    Late,
+    /// It is alive but did not respond in time.
+    TimedOut,
     /// It has reached its limit of active requests.
     Busy,
     /// The request has already passed it.
@@ -320,8 +321,8 @@ pub struct Report {
     pub text: String,
     /// The sum of [`Operation::WordCount`].
     pub count: WordCount,
-    /// The pieces of [`Operation::Digest`], in the order of their offsets.
-    pub pieces: Vec<Piece>,
+    /// The subtree hashes of [`Operation::Digest`], in the order of their offsets.
+    pub subtrees: Vec<SubtreeHash>,
     /// The processes that took part, in the order of the tree.
     pub visits: Vec<Visit>,
     /// The processes that should have taken part but did not.
@@ -333,7 +334,7 @@ pub struct Report {
 /// Empty fields are omitted to keep traces short.
 impl Debug for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { text, count, pieces, visits, missing, detours } = self;
+        let Self { text, count, subtrees, visits, missing, detours } = self;
         let mut report = f.debug_struct("Report");
         if !text.is_empty() {
             report.field("text", text);
@@ -341,8 +342,8 @@ impl Debug for Report {
         if *count != WordCount::default() {
             report.field("count", count);
         }
-        if !pieces.is_empty() {
-            report.field("pieces", pieces);
+        if !subtrees.is_empty() {
+            report.field("subtrees", subtrees);
         }
         report.field("visits", visits);
         if !missing.is_empty() {
@@ -362,22 +363,22 @@ impl Report {
             self.text.push(';');
         }
         self.text.push_str(&other.text);
-        self.produce(Product::Count(other.count));
-        self.produce(Product::Pieces(other.pieces));
+        self.add_result(WorkResult::Count(other.count));
+        self.add_result(WorkResult::Subtrees(other.subtrees));
         self.visits.extend(other.visits);
         self.missing.extend(other.missing);
         self.detours.extend(other.detours);
     }
 
     /// Adds the result of a worker.
-    pub fn produce(&mut self, product: Product) {
-        match product {
-            Product::Count(count) => {
+    pub fn add_result(&mut self, result: WorkResult) {
+        match result {
+            WorkResult::Count(count) => {
                 self.count.lines += count.lines;
                 self.count.words += count.words;
                 self.count.bytes += count.bytes;
             }
-            Product::Pieces(pieces) => self.pieces.extend(pieces),
+            WorkResult::Subtrees(subtrees) => self.subtrees.extend(subtrees),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `ensemble overlay forward`: one request and its answer.
+//! `ensemble overlay forward`: one request and its response.
 
 use std::ffi::OsString;
 
@@ -8,12 +8,12 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::PAYLOAD_LIMIT;
-use crate::client::{self, Answer, Refusal, Visit};
+use crate::client::{self, Error, Part, Response, Visit};
 
-/// The exit code when a part of the answer is missing.
+/// The exit code when a part of the response is missing.
 const INCOMPLETE: u8 = 3;
 
-/// Send one request through the overlay; exit with 3 if the answer is incomplete
+/// Send one request through the overlay; exit with 3 if the response is incomplete
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ensemble overlay forward hello
@@ -47,7 +47,7 @@ enum Team {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Operation {
-    /// Each process adds its name to the answer
+    /// Each process adds its name to the response
     Process,
     /// Count lines, words and bytes, like `wc`
     WordCount,
@@ -74,23 +74,22 @@ impl Forward {
             Operation::Digest => client::Operation::Digest,
         };
         let client = super::connect(session, self.at.as_deref()).await?;
-        let answer = client.forward(payload, operation, team, session.deadline()).await;
-        let answer = answer.map_err(|refusal| match refusal {
-            Refusal::Expired => Failure::from(refusal).remedy("allow more time with --timeout"),
-            Refusal::Exhausted(_)
-            | Refusal::Invalid(_)
-            | Refusal::Failed(_)
-            | Refusal::Unsupported(_) => refusal.into(),
+        let response = client.forward(payload, operation, team, session.deadline()).await;
+        let response = response.map_err(|error| match error {
+            Error::Expired => Failure::from(error).remedy("allow more time with --timeout"),
+            Error::Exhausted(_) | Error::Invalid(_) | Error::Failed(_) | Error::Unsupported(_) => {
+                error.into()
+            }
         })?;
         // Scripts must not mistake a partial result for a complete one.
-        let mark = if answer.complete { "" } else { "incomplete: " };
-        let mut json = json!(answer);
+        let mark = if response.complete { "" } else { "incomplete: " };
+        let mut json = json!(response);
         json["team"] = json!(self.team);
-        session.answer(format!("{mark}{}", answer.result), json).await;
-        for line in details(&answer) {
+        session.answer(format!("{mark}{}", response.result), json).await;
+        for line in details(&response) {
             session.progress(line).await;
         }
-        if answer.complete { Ok(()) } else { Err(Failure::silent(INCOMPLETE)) }
+        if response.complete { Ok(()) } else { Err(Failure::silent(INCOMPLETE)) }
     }
 
     async fn payload(&self, session: &Session) -> Result<Vec<u8>, Failure> {
@@ -106,10 +105,12 @@ impl Forward {
     }
 }
 
-/// Who took part, who did not, and how long it took.
-fn details(answer: &Answer) -> Vec<String> {
-    let bytes = |part: Option<(u64, u64)>| match part {
-        Some((offset, length)) if length > 0 => format!(", bytes {offset} to {}", offset + length),
+/// Describes the processes that took part, their times, and the missing ones.
+fn details(response: &Response) -> Vec<String> {
+    let bytes = |part: Option<Part>| match part {
+        Some(Part { offset, length }) if length > 0 => {
+            format!(", bytes {offset} to {}", offset + length)
+        }
         _ => String::new(),
     };
     let visit = |visit: &Visit| {
@@ -124,26 +125,26 @@ fn details(answer: &Answer) -> Vec<String> {
             role.replace('_', " "),
             *total_us as f64 / 1e3,
             bytes(*part),
-            indent = 2 * depth(answer, process),
+            indent = 2 * depth(response, process),
         )
     };
-    let detours = answer.detours.iter();
+    let detours = response.detours.iter();
     let detours =
         detours.map(|it| format!("detour: {} was reached through {}", it.team, it.through));
-    let missing = answer.missing.iter();
+    let missing = response.missing.iter();
     let missing =
         missing.map(|it| format!("missing: {} ({}{})", it.process, it.reason, bytes(it.part)));
-    answer.visits.iter().map(visit).chain(detours).chain(missing).collect()
+    response.visits.iter().map(visit).chain(detours).chain(missing).collect()
 }
 
 /// The number of processes between this one and the client.
-fn depth(answer: &Answer, process: &str) -> usize {
+fn depth(response: &Response, process: &str) -> usize {
     let mut next = process;
     // The limit ends a cycle.
-    (0..answer.visits.len())
+    (0..response.visits.len())
         .take_while(|_| {
-            let visit = answer.visits.iter().find(|visit| visit.process == next);
-            next = visit.map_or("", |visit| &visit.asked_by);
+            let visit = response.visits.iter().find(|visit| visit.process == next);
+            next = visit.map_or("", |visit| &visit.parent);
             !next.is_empty()
         })
         .count()

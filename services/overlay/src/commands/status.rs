@@ -8,9 +8,9 @@ use proto::ensemble::overlay::v1::Neighbour;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::client::{Client, CourseMetrics, Load};
+use crate::client::{Client, CompatMetrics, Load};
 
-/// Show how busy the processes are; exit with 1 if one does not answer
+/// Show how busy the processes are; exit with 1 if one does not respond
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ensemble overlay status
@@ -20,7 +20,7 @@ pub(super) struct Status {
     /// Ids of processes, or addresses as HOST:PORT [default: all]
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
-    /// Repeat it every so many seconds, until it is cancelled
+    /// Repeat it at this interval, until it is cancelled
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "1")]
     watch: Option<f64>,
 }
@@ -60,11 +60,11 @@ async fn states(session: &Session, nodes: &[Node]) -> Vec<State> {
     for node in nodes.iter().cloned() {
         let (connector, deadline) = (session.connector().clone(), session.deadline());
         requests.spawn(async move {
-            let asking = async {
+            let pending = async {
                 let client = Client::connect(&connector, &node.address, deadline).await?;
                 client.load(deadline).await
             };
-            let metrics = asking.await;
+            let metrics = pending.await;
             (node, metrics)
         });
     }
@@ -76,8 +76,8 @@ async fn states(session: &Session, nodes: &[Node]) -> Vec<State> {
 fn json((node, metrics): &State) -> Value {
     let Node { id, address, .. } = node;
     let metrics = match metrics {
-        Ok(Load::Ours(metrics)) => metrics,
-        Ok(Load::Course(metrics)) => {
+        Ok(Load::Native(metrics)) => metrics,
+        Ok(Load::Compat(metrics)) => {
             let metrics = json!({
                 "process": metrics.process_id,
                 "role": metrics.role,
@@ -104,8 +104,8 @@ fn json((node, metrics): &State) -> Value {
         "queued": metrics.queued,
         "queue_limit": metrics.queue_limit,
         "oldest_wait_us": metrics.oldest_wait_us,
-        "answered": metrics.answered,
-        "refused": metrics.refused,
+        "completed": metrics.completed,
+        "rejected": metrics.rejected,
         "expired": metrics.expired,
         "cancelled": metrics.cancelled,
         "mean_total_us": metrics.mean_total_us,
@@ -123,16 +123,16 @@ fn table(states: &[State]) -> String {
         "ADDRESS",
         "ACTIVE",
         "QUEUE",
-        "ANSWERED",
-        "REFUSED",
+        "COMPLETED",
+        "REJECTED",
         "MEAN",
         "NEIGHBOURS",
     ]);
     for (Node { id, address, .. }, metrics) in states {
         let metrics = match metrics {
-            Ok(Load::Ours(metrics)) => metrics,
-            Ok(Load::Course(metrics)) => {
-                table.row(course_row(address, metrics));
+            Ok(Load::Native(metrics)) => metrics,
+            Ok(Load::Compat(metrics)) => {
+                table.row(compat_row(address, metrics));
                 continue;
             }
             Err(error) => {
@@ -146,10 +146,10 @@ fn table(states: &[State]) -> String {
         };
         let neighbour = |neighbour: &Neighbour| match neighbour.alive {
             true => neighbour.process_id.clone(),
-            false => format!("{}(lost)", neighbour.process_id),
+            false => format!("{}(down)", neighbour.process_id),
         };
         let neighbours = metrics.neighbours.iter().map(neighbour).collect::<Vec<_>>().join(" ");
-        let colour = if neighbours.contains("(lost)") { Colour::Yellow } else { Colour::Green };
+        let colour = if neighbours.contains("(down)") { Colour::Yellow } else { Colour::Green };
         table.row([
             (&metrics.process_id).into(),
             metrics.role.replace('_', " ").into(),
@@ -157,8 +157,8 @@ fn table(states: &[State]) -> String {
             address.into(),
             format!("{}/{}", metrics.active, metrics.active_limit).into(),
             format!("{}/{}", metrics.queued, metrics.queue_limit).into(),
-            metrics.answered.into(),
-            metrics.refused.into(),
+            metrics.completed.into(),
+            metrics.rejected.into(),
             format!("{:.3} ms", metrics.mean_total_us as f64 / 1e3).into(),
             Cell::painted(neighbours, colour),
         ]);
@@ -166,8 +166,8 @@ fn table(states: &[State]) -> String {
     table.to_string()
 }
 
-/// The row of a process that has only the course's protocol, with a dash for what that lacks.
-fn course_row(address: &str, metrics: &CourseMetrics) -> [Cell; 10] {
+/// The row of a legacy server, with a dash for the metrics that it lacks.
+fn compat_row(address: &str, metrics: &CompatMetrics) -> [Cell; 10] {
     [
         (&metrics.process_id).into(),
         metrics.role.replace('_', " ").into(),

@@ -1,4 +1,5 @@
-//! `ensemble overlay test`: the system test of the original assignment, and a larger one.
+//! `ensemble overlay test`: the system test of the course document (`docs/origin.md`), and a larger
+//! one.
 
 use std::time::{Duration, Instant};
 
@@ -8,17 +9,17 @@ use command::{Colour, Failure, Session, Usage, paint};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::client::{Answer, Client, Load, Operation, Team};
+use crate::client::{Client, Load, Operation, Response, Team};
 use crate::{PAYLOAD_LIMIT, work};
 
 /// The longest time that one request may take without `--timeout`. Only a failure takes so long.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// The same for the course's three steps alone, whose requests are small.
-const COURSE_DEADLINE: Duration = Duration::from_secs(10);
+/// The same for a legacy server, whose requests are small.
+const COMPAT_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Run the system test; exit with 1 if a step fails
 ///
-/// A process that has only the course's protocol gets the course's three steps.
+/// A legacy server gets only the three steps of the course document.
 #[derive(Debug, Args)]
 pub(super) struct Test {
     /// The process that receives the requests, by its id or as HOST:PORT [default: the leader]
@@ -34,15 +35,15 @@ impl Test {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let client = &super::connect(session, self.at.as_deref()).await?;
         let started = Instant::now();
-        let is_ours = matches!(client.load(session.deadline()).await?, Load::Ours(_));
+        let is_native = matches!(client.load(session.deadline()).await?, Load::Native(_));
         let deadline =
-            session.timeout().unwrap_or(if is_ours { DEADLINE } else { COURSE_DEADLINE });
+            session.timeout().unwrap_or(if is_native { DEADLINE } else { COMPAT_DEADLINE });
         let mut results = vec![
             step(session, "single request", single(client, deadline)).await,
             step(session, "queue status", status(client, deadline)).await,
             step(session, "10 concurrent requests", concurrent(client, deadline, 10, 10)).await,
         ];
-        if is_ours {
+        if is_native {
             let many = concurrent(client, deadline, 1_000, 64);
             results.push(step(session, "1,000 requests, 64 at once", many).await);
             results.push(step(session, "digest of 8 MiB", large(client, deadline)).await);
@@ -69,42 +70,47 @@ async fn step(session: &Session, name: &str, work: impl Future<Output = Result<S
     passed
 }
 
-/// Sends a request and returns its answer if it is complete.
+/// Sends a request and returns its response if it is complete.
 async fn forward(
     client: &Client,
     deadline: Duration,
     payload: Vec<u8>,
     operation: Operation,
-) -> Result<Answer> {
-    let answer = client.forward(payload, operation, Team::Unspecified, deadline).await?;
-    let missing: Vec<_> = answer
+) -> Result<Response> {
+    let response = client.forward(payload, operation, Team::Unspecified, deadline).await?;
+    let missing: Vec<_> = response
         .missing
         .iter()
         .map(|missing| format!("{} ({})", missing.process, missing.reason))
         .collect();
     ensure!(missing.is_empty(), "missing: {}", missing.join(", "));
-    Ok(answer)
+    Ok(response)
 }
 
 async fn single(client: &Client, deadline: Duration) -> Result<String> {
-    let answer = forward(client, deadline, b"single request".to_vec(), Operation::Process).await?;
-    ensure!(!answer.result.is_empty(), "the answer is empty");
-    Ok(answer.result)
+    let response =
+        forward(client, deadline, b"single request".to_vec(), Operation::Process).await?;
+    ensure!(!response.result.is_empty(), "the response is empty");
+    Ok(response.result)
 }
 
 async fn status(client: &Client, deadline: Duration) -> Result<String> {
     let metrics = match client.load(deadline).await? {
-        Load::Ours(metrics) => metrics,
-        Load::Course(metrics) => {
+        Load::Native(metrics) => metrics,
+        Load::Compat(metrics) => {
             ensure!(metrics.is_healthy, "it reports that it is not healthy");
             let (active, limit) = (metrics.active_requests, metrics.max_capacity);
             return Ok(format!("{active} of {limit} active, {} in the queue", metrics.queue_size));
         }
     };
-    ensure!(metrics.answered > 0, "it has not answered any request");
+    ensure!(metrics.completed > 0, "it has not completed any request");
     Ok(format!(
-        "{} of {} active, {} of {} in the queue, {} answered",
-        metrics.active, metrics.active_limit, metrics.queued, metrics.queue_limit, metrics.answered
+        "{} of {} active, {} of {} in the queue, {} completed",
+        metrics.active,
+        metrics.active_limit,
+        metrics.queued,
+        metrics.queue_limit,
+        metrics.completed
     ))
 }
 
@@ -112,13 +118,13 @@ async fn concurrent(
     client: &Client,
     deadline: Duration,
     count: usize,
-    at_once: usize,
+    concurrency: usize,
 ) -> Result<String> {
     let started = Instant::now();
     let mut running = JoinSet::new();
     let mut results: Vec<String> = Vec::new();
     for index in 0..count {
-        if running.len() == at_once {
+        if running.len() == concurrency {
             results.push(running.join_next().await.context("a request is running")???);
         }
         let client = client.clone();
@@ -126,16 +132,16 @@ async fn concurrent(
             let payload = format!("request {index}").into_bytes();
             forward(&client, deadline, payload, Operation::Process)
                 .await
-                .map(|answer| answer.result)
+                .map(|response| response.result)
         });
     }
     while let Some(result) = running.join_next().await {
         results.push(result??);
     }
     results.dedup();
-    ensure!(results.len() == 1, "the answers differ: {}", results.join(" / "));
+    ensure!(results.len() == 1, "the responses differ: {}", results.join(" / "));
     let rate = count as f64 / started.elapsed().as_secs_f64();
-    Ok(format!("{count} equal answers, {rate:.0} per second"))
+    Ok(format!("{count} equal responses, {rate:.0} per second"))
 }
 
 /// Sends the largest payload, and compares its digest with one that is computed here.
@@ -143,8 +149,8 @@ async fn large(client: &Client, deadline: Duration) -> Result<String> {
     let line = b"the quick brown fox jumps over the lazy dog\n";
     let payload: Vec<u8> = line.iter().copied().cycle().take(PAYLOAD_LIMIT).collect();
     let expected = work::digest_text(&payload);
-    let answer = forward(client, deadline, payload, Operation::Digest).await?;
-    ensure!(answer.result == expected, "{} instead of {expected}", answer.result);
-    let parts = answer.visits.iter().filter(|visit| visit.part.is_some()).count();
-    Ok(format!("{} from {parts} workers", answer.result))
+    let response = forward(client, deadline, payload, Operation::Digest).await?;
+    ensure!(response.result == expected, "{} instead of {expected}", response.result);
+    let parts = response.visits.iter().filter(|visit| visit.part.is_some()).count();
+    Ok(format!("{} from {parts} workers", response.result))
 }

@@ -11,7 +11,7 @@ use proto::ensemble::overlay::v1 as pb;
 
 use super::wire::micros;
 
-/// Instruments that show the latest view.
+/// Instruments that record the latest view.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     active: Gauge<u64>,
@@ -20,7 +20,7 @@ pub(crate) struct Metrics {
     alive: Gauge<u64>,
     requests: Counter<u64>,
     lost: Counter<u64>,
-    /// What `requests` has counted of each outcome.
+    /// The count of each outcome that was already added to `requests`.
     counted: Mutex<[u64; 6]>,
 }
 
@@ -41,7 +41,7 @@ impl Metrics {
         }
     }
 
-    /// Shows a newer view.
+    /// Records a newer view.
     pub(crate) fn update(&self, view: &View) {
         self.active.record(view.active as u64, &[]);
         self.queue_depth.record(view.queued as u64, &[]);
@@ -65,11 +65,11 @@ impl Metrics {
 
 fn outcomes(totals: Totals) -> [(&'static str, u64); 6] {
     [
-        ("answered", totals.answered),
-        ("refused", totals.refused),
+        ("completed", totals.completed),
+        ("rejected", totals.rejected),
         ("expired", totals.expired),
         ("cancelled", totals.cancelled),
-        ("share_missing", totals.missing),
+        ("process_missing", totals.missing),
         ("message_ignored", totals.ignored),
     ]
 }
@@ -92,12 +92,12 @@ pub(crate) fn response(view: View) -> pb::GetMetricsResponse {
         queued: number(view.queued),
         queue_limit: number(view.queue_limit),
         oldest_wait_us: micros(view.oldest_wait),
-        answered: totals.answered,
-        refused: totals.refused,
+        completed: totals.completed,
+        rejected: totals.rejected,
         expired: totals.expired,
         cancelled: totals.cancelled,
-        mean_total_us: micros(mean(totals.total, totals.answered)),
-        mean_queued_us: micros(mean(totals.queued, totals.answered)),
+        mean_total_us: micros(mean(totals.total, totals.completed)),
+        mean_queued_us: micros(mean(totals.queued, totals.completed)),
         neighbours: view.neighbours.into_iter().map(neighbour).collect(),
     }
 }

@@ -13,8 +13,8 @@ use protocol::NodeId;
 
 use crate::work;
 
-/// The longest time for a request.
-pub(crate) const BUDGET_LIMIT: Duration = Duration::from_secs(60);
+/// The maximum timeout of a request.
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a report may name each process, on average.
 const MENTIONS_LIMIT: usize = 6;
 
@@ -42,9 +42,9 @@ pub(crate) fn team(number: i32) -> Parsed<Option<Team>> {
 
 /// Parses the processes that a request has passed.
 pub(crate) fn hops(names: &[String], topology: &Topology) -> Parsed<Vec<NodeId>> {
-    let most = topology.places.len();
-    if names.len() > most {
-        let reason = format!("{} of them, but there are only {most} processes", names.len());
+    let max = topology.processes.len();
+    if names.len() > max {
+        let reason = format!("{} of them, but there are only {max} processes", names.len());
         return Err(wrong("hops", reason));
     }
     let known = |(index, name): (usize, &String)| {
@@ -59,23 +59,23 @@ pub(super) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Checks a message from a neighbour, and limits the time for a question. Returns the reason why it
-/// is invalid.
+/// Checks a message from a neighbour, and limits the timeout of a request. Returns the reason why
+/// it is invalid.
 pub(crate) fn check(message: &mut Message, topology: &Topology) -> Result<(), &'static str> {
     match message {
-        Message::Question { task, hops, .. } => {
-            task.budget = task.budget.min(BUDGET_LIMIT);
+        Message::Request { task, hops, .. } => {
+            task.timeout = task.timeout.min(MAX_TIMEOUT);
             check_part(task.operation, &task.part)?;
             check_processes(hops.iter(), topology)
         }
-        Message::Answer { outcome: Ok(Report { visits, missing, detours, .. }), .. } => {
+        Message::Response { outcome: Ok(Report { visits, missing, detours, .. }), .. } => {
             let visits =
-                visits.iter().flat_map(|visit| visit.asked_by.iter().chain([&visit.process]));
+                visits.iter().flat_map(|visit| visit.parent.iter().chain([&visit.process]));
             let missing = missing.iter().map(|missing| &missing.process);
             let detours = detours.iter().map(|detour| &detour.through);
             check_processes(visits.chain(missing).chain(detours), topology)
         }
-        Message::Answer { outcome: Err(_), .. }
+        Message::Response { outcome: Err(_), .. }
         | Message::Cancel(_)
         | Message::Heartbeat { .. }
         | Message::Leaving => Ok(()),
@@ -86,10 +86,10 @@ fn check_processes<'a>(
     processes: impl Iterator<Item = &'a NodeId>,
     topology: &Topology,
 ) -> Result<(), &'static str> {
-    let mut left = MENTIONS_LIMIT * topology.places.len();
+    let mut left = MENTIONS_LIMIT * topology.processes.len();
     for process in processes {
         left = left.checked_sub(1).ok_or("it names too many processes")?;
-        topology.places.get(process).ok_or("it names an unknown process")?;
+        topology.processes.get(process).ok_or("it names an unknown process")?;
     }
     Ok(())
 }
@@ -115,15 +115,15 @@ pub(crate) fn response(
     report: Report,
     topology: &Topology,
 ) -> pb::ForwardResponse {
-    let name = |id| topology.place(id).name.clone();
+    let name = |id| topology.process(id).name.clone();
     let part = |Range { offset, length }| pb::Part { offset, length };
     let visit = |visit: Visit| {
-        let place = topology.place(visit.process);
+        let info = topology.process(visit.process);
         pb::Visit {
-            process_id: place.name.clone(),
-            role: place.role.name().into(),
-            team: place.team.name().into(),
-            asked_by: visit.asked_by.map(name).unwrap_or_default(),
+            process_id: info.name.clone(),
+            role: info.role.name().into(),
+            team: info.team.name().into(),
+            parent: visit.parent.map(name).unwrap_or_default(),
             queued_us: micros(visit.queued),
             total_us: micros(visit.total),
             part: visit.part.map(part),
@@ -133,7 +133,7 @@ pub(crate) fn response(
         process_id: name(missing.process),
         reason: match missing.reason {
             Reason::Unreachable => pb::missing::Reason::Unreachable,
-            Reason::Late => pb::missing::Reason::Late,
+            Reason::TimedOut => pb::missing::Reason::TimedOut,
             Reason::Busy => pb::missing::Reason::Busy,
             Reason::Visited => pb::missing::Reason::Visited,
         }
@@ -158,7 +158,7 @@ pub(crate) fn response(
             response.word_count = Some(pb::WordCount { lines, words, bytes });
         }
         Operation::Digest => {
-            if let Some(digest) = work::digest(total, &report.pieces) {
+            if let Some(digest) = work::digest(total, &report.subtrees) {
                 response.result = digest.iter().map(|byte| format!("{byte:02x}")).collect();
                 response.digest = digest.to_vec().into();
             }
@@ -185,36 +185,36 @@ mod tests {
 
     #[test]
     fn messages_are_checked() {
-        let question = |operation, offset, total, hop| {
+        let request = |operation, offset, total, hop| {
             let part = Part { offset, total, bytes: "abc".into() };
             let (teams, detour, trace) = (Teams::BOTH, true, Trace::default());
-            let task = Task { operation, teams, detour, part, budget: Duration::MAX, trace };
+            let task = Task { operation, teams, detour, part, timeout: Duration::MAX, trace };
             let mut message =
-                Message::Question { request_id: RequestId(1), task, hops: vec![NodeId(hop)] };
+                Message::Request { request_id: RequestId(1), task, hops: vec![NodeId(hop)] };
             let checked = check(&mut message, &Topology::two_hosts());
-            let Message::Question { task, .. } = message else { unreachable!() };
-            assert_eq!(task.budget, BUDGET_LIMIT);
+            let Message::Request { task, .. } = message else { unreachable!() };
+            assert_eq!(task.timeout, MAX_TIMEOUT);
             checked
         };
-        assert_eq!(question(Operation::Digest, 1024, 1027, 6), Ok(()));
+        assert_eq!(request(Operation::Digest, 1024, 1027, 6), Ok(()));
         for (operation, offset, total, hop, problem) in [
             (Operation::WordCount, u64::MAX, u64::MAX, 1, "its part is outside the payload"),
             (Operation::WordCount, 8, 10, 1, "its part is outside the payload"),
             (Operation::Digest, 1, 10, 1, "its part does not match a subtree of the hash"),
             (Operation::Process, 0, 3, 7, "it names an unknown process"),
         ] {
-            assert_eq!(question(operation, offset, total, hop), Err(problem));
+            assert_eq!(request(operation, offset, total, hop), Err(problem));
         }
-        let answer = |process| {
+        let response = |process| {
             let (queued, total) = (Duration::ZERO, Duration::ZERO);
-            let visit = Visit { process, asked_by: None, queued, total, part: None };
+            let visit = Visit { process, parent: None, queued, total, part: None };
             let outcome = Ok(Report { visits: vec![visit], ..Report::default() });
             check(
-                &mut Message::Answer { request_id: RequestId(1), outcome },
+                &mut Message::Response { request_id: RequestId(1), outcome },
                 &Topology::two_hosts(),
             )
         };
-        assert_eq!(answer(NodeId(6)), Ok(()));
-        assert_eq!(answer(NodeId(7)), Err("it names an unknown process"));
+        assert_eq!(response(NodeId(6)), Ok(()));
+        assert_eq!(response(NodeId(7)), Err("it names an unknown process"));
     }
 }

@@ -1,4 +1,4 @@
-//! The rules of the overlay that `ensemble test overlay --bug NAME` breaks in the simulator.
+//! The bugs that `ensemble test overlay --bug NAME` injects in the simulator.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use serde_json::{Value, json};
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "hide-missing",
-        about: "An answer does not name the processes that are missing",
+        about: "A response does not name the processes that are missing",
         run: |seed| {
             simulate::<Hosts>(seed, Mutation { effects: hide_missing, ..Mutation::default() })
         },
     },
     InjectedBug {
         name: "hide-detours",
-        about: "An answer does not say that another team leader took part",
+        about: "A response does not report that another team leader took part",
         run: |seed| {
             simulate::<Hosts>(seed, Mutation { effects: hide_detours, ..Mutation::default() })
         },
@@ -45,7 +45,7 @@ pub(super) static BUGS: &[InjectedBug] = &[
 
 fn hide_missing(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Overlay>> {
     for effect in &mut effects {
-        if let Effect::Notify(Notification::Answered(_, report)) = effect {
+        if let Effect::Notify(Notification::Completed(_, report)) = effect {
             report.missing.clear();
         }
     }
@@ -54,7 +54,7 @@ fn hide_missing(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Ov
 
 fn hide_detours(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Overlay>> {
     for effect in &mut effects {
-        if let Effect::Notify(Notification::Answered(_, report)) = effect {
+        if let Effect::Notify(Notification::Completed(_, report)) = effect {
             report.detours.clear();
         }
     }
@@ -63,7 +63,7 @@ fn hide_detours(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Ov
 
 fn keep_first(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Overlay>> {
     for effect in &mut effects {
-        if let Effect::Send(_, Message::Answer { outcome: Ok(report), .. }) = effect {
+        if let Effect::Send(_, Message::Response { outcome: Ok(report), .. }) = effect {
             report.text.truncate(report.text.find(';').unwrap_or(report.text.len()));
         }
     }
@@ -75,7 +75,7 @@ fn keep_first(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Over
 struct Hosts<const HAS_OLD_CONFIGURATION: bool = false>;
 
 fn name(process: NodeId) -> String {
-    Topology::two_hosts().place(process).name.clone()
+    Topology::two_hosts().process(process).name.clone()
 }
 
 impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
@@ -86,8 +86,8 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
     fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Overlay {
         let mut topology = Topology::two_hosts();
         if HAS_OLD_CONFIGURATION {
-            for place in topology.places.values_mut().filter(|place| place.name == "E") {
-                place.neighbours.retain(|id| name(*id) != "F");
+            for info in topology.processes.values_mut().filter(|info| info.name == "E") {
+                info.neighbours.retain(|id| name(*id) != "F");
             }
         }
         let config = Config {
@@ -95,7 +95,7 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
             active_limit: 10,
             queue_limit: 10,
             heartbeat: Duration::from_millis(20),
-            patience: Duration::from_millis(100),
+            failure_timeout: Duration::from_millis(100),
         };
         Overlay::new(config, topology, &mut StdRng::seed_from_u64(seed))
     }
@@ -113,7 +113,7 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
             teams,
             detour: true,
             part: Part::whole(b"".as_slice().into()),
-            budget: Duration::from_millis(400),
+            timeout: Duration::from_millis(400),
             trace: Trace::default(),
         };
         let input = json!({ "operation": "process", "team": team });
@@ -122,28 +122,28 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
         match notification {
-            Notification::Answered(request_id, report) => {
+            Notification::Completed(request_id, report) => {
                 let visits: Vec<_> = report.visits.iter().map(|it| name(it.process)).collect();
                 let missing: Vec<_> = report.missing.iter().map(|it| name(it.process)).collect();
                 let detours: Vec<_> = report.detours.iter().map(|it| name(it.through)).collect();
-                let answer = json!({
+                let response = json!({
                     "result": report.text, "complete": report.missing.is_empty(),
                     "visits": visits, "missing": missing, "detours": detours,
                 });
-                Some((*request_id, Outcome::Answered(answer)))
+                Some((*request_id, Outcome::Answered(response)))
             }
-            Notification::Refused(request_id, _) => {
+            Notification::Rejected(request_id, _) => {
                 Some((*request_id, Outcome::Failed("too many requests".to_owned())))
             }
             Notification::Expired(request_id) => {
-                Some((*request_id, Outcome::Failed("too late".to_owned())))
+                Some((*request_id, Outcome::Failed("timed out".to_owned())))
             }
             Notification::Work(..) | Notification::Event(_) => None,
         }
     }
 
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
-        let Notification::Event(Event::Lost(other)) = notification else { return None };
+        let Notification::Event(Event::Down(other)) = notification else { return None };
         Some(format!("{node} ({}) cannot reach {other} ({})", name(node), name(*other)))
     }
 }
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn judge_finds_every_flaw_and_nothing_else() {
+    fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
             simulate::<Hosts>(seed, Mutation::default())
         });

@@ -14,7 +14,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
 use tonic_types::StatusExt as _;
 
-use crate::cluster::{Cluster, PATIENCE, PATIENT, process, start};
+use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process, start};
 use testing::peers::rejection;
 use testing::wait::until;
 
@@ -23,7 +23,7 @@ async fn invalid_settings_are_named_with_a_remedy() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let here = taken.local_addr().unwrap().to_string();
     let moved = [("OVERLAY_ADDRESSES", format!("A={here}"))];
-    let in_use = start('A', &moved).refused(PATIENCE).await;
+    let in_use = start('A', &moved).refused(TIMEOUT).await;
     assert!(
         in_use.contains(&here) && in_use.contains("another process uses this port"),
         "{in_use}"
@@ -39,18 +39,18 @@ async fn invalid_settings_are_named_with_a_remedy() {
         ('A', [("ENSEMBLE_TLS_DIR", "/nowhere")], "tls.crt"),
         ('A', [("ENSEMBLE_LOG", "overlay=loud")], "ENSEMBLE_LOG"),
         ('A', [("ENSEMBLE_THREADS", "0")], "ENSEMBLE_THREADS=0"),
-        ('A', [("OVERLAY_PATIENCE_MS", "1")], "OVERLAY_PATIENCE_MS=1"),
+        ('A', [("OVERLAY_FAILURE_TIMEOUT_MS", "1")], "OVERLAY_FAILURE_TIMEOUT_MS=1"),
     ] {
         let mut all = vec![("OVERLAY_ADDRESSES", "A=127.0.0.1:1,C=127.0.0.1:2")];
         all.extend(variables);
-        let log = start(id, &all).refused(PATIENCE).await;
+        let log = start(id, &all).refused(TIMEOUT).await;
         assert!(log.contains(expected), "{variables:?}: {log}");
     }
 }
 
 #[tokio::test]
 async fn invalid_requests_name_the_field() {
-    let cluster = Cluster::start(&[PATIENT]).await;
+    let cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
     let mut client = OverlayServiceClient::new(cluster.channel('A').await);
     let good = || pb::ForwardRequest { payload: "x".into(), ..pb::ForwardRequest::default() };
     let too_large = vec![0; (8 << 20) + 1];
@@ -66,10 +66,10 @@ async fn invalid_requests_name_the_field() {
     // The largest payload is split and merged.
     let (payload, operation) = (vec![7; 8 << 20], pb::Operation::Digest.into());
     let digest = overlay::work::digest_text(&payload);
-    let (payload, budget_ms) = (payload.into(), Some(60_000));
-    let largest = pb::ForwardRequest { payload, operation, budget_ms, ..good() };
+    let (payload, timeout_ms) = (payload.into(), Some(60_000));
+    let largest = pb::ForwardRequest { payload, operation, timeout_ms, ..good() };
     assert_eq!(client.forward(largest).await.unwrap().into_inner().result, digest);
-    let past = pb::ForwardRequest { budget_ms: Some(0), ..good() };
+    let past = pb::ForwardRequest { timeout_ms: Some(0), ..good() };
     assert_eq!(client.forward(past).await.unwrap_err().code(), Code::DeadlineExceeded);
     let huge = pb::ForwardRequest { payload: vec![0; 20 << 20].into(), ..good() };
     assert_eq!(client.forward(huge).await.unwrap_err().code(), Code::OutOfRange);
@@ -79,10 +79,10 @@ async fn invalid_requests_name_the_field() {
     assert!(status.message().contains("C does not serve pink"), "{status}");
     // Processes in forged hops are skipped, and reported as missing.
     let forged = pb::ForwardRequest { hops: vec!["B".into()], ..good() };
-    let answer = client.forward(forged).await.unwrap().into_inner();
-    assert_eq!(answer.result, "A|E|F-processed;D-processed;E-processed");
-    assert_eq!(answer.missing[0].process_id, "B");
-    cluster.whole_again().await;
+    let response = client.forward(forged).await.unwrap().into_inner();
+    assert_eq!(response.result, "A|E|F-processed;D-processed;E-processed");
+    assert_eq!(response.missing[0].process_id, "B");
+    cluster.wait_until_complete().await;
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn links_are_accepted_only_from_neighbours() {
 
 #[tokio::test]
 async fn idle_connections_and_garbage_do_not_affect_clients() {
-    let mut cluster = Cluster::start(&[PATIENT]).await;
+    let mut cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
     let address = cluster.address('A').to_owned();
     let silent: Vec<_> = (0..1000).filter_map(|_| TcpStream::connect(&address).ok()).collect();
     assert_eq!(silent.len(), 1000);
@@ -114,43 +114,43 @@ async fn idle_connections_and_garbage_do_not_affect_clients() {
     ];
     for bytes in garbage {
         let mut stream = TcpStream::connect(&address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         // The server may close before it has read everything.
         let _ = stream.write_all(bytes);
         let _ = stream.shutdown(std::net::Shutdown::Write);
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response);
     }
     let client = cluster.client('A').await;
     for _ in 0..20 {
-        assert!(process(&client, b"x", PATIENCE).await.unwrap().complete);
+        assert!(process(&client, b"x", TIMEOUT).await.unwrap().complete);
     }
     let log = cluster.process('A').log();
     assert!(!log.contains("panicked"), "{log}");
     // The process closes idle connections.
     let mut last = silent.into_iter().next_back().unwrap();
-    last.set_read_timeout(Some(PATIENCE)).unwrap();
+    last.set_read_timeout(Some(TIMEOUT)).unwrap();
     assert_eq!(last.read(&mut [0; 1]).unwrap_or(0), 0);
 }
 
 #[tokio::test]
-async fn a_deadline_in_the_call_itself_is_kept() {
-    let mut cluster = Cluster::start(&[PATIENT]).await;
+async fn grpc_deadline_limits_the_request() {
+    let mut cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
     cluster.process('F').signal(rustix::process::Signal::STOP);
     let mut client = OverlayNodeClient::new(cluster.channel('A').await);
     const WITHOUT_F: &str = "A|B|C-processed;B-processed;E|D-processed;E-processed";
-    // On a busy machine E may answer too late for A, or A for this client.
+    // On a busy machine E may respond too late for A, or A for this client.
     until(cluster.process('A'), async || {
         let mut request = tonic::Request::new(Request { payload: "x".into(), hops: Vec::new() });
         request.set_timeout(Duration::from_millis(700));
-        let answer = client.forward(request).await.ok()?;
-        (answer.get_ref().result == WITHOUT_F).then_some(())
+        let response = client.forward(request).await.ok()?;
+        (response.get_ref().result == WITHOUT_F).then_some(())
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_request_that_never_comes_whole_is_given_up() {
+async fn incomplete_request_times_out() {
     let mut cluster = Cluster::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
     let mut client = tonic::client::Grpc::new(cluster.channel('A').await);
     client.ready().await.unwrap();
@@ -158,8 +158,8 @@ async fn a_request_that_never_comes_whole_is_given_up() {
     let path = PathAndQuery::from_static("/OverlayNode/Forward");
     let codec = ProstCodec::<Request, Response>::default();
     let calling = client.client_streaming(nothing, path, codec);
-    let answer = tokio::time::timeout(PATIENCE, calling).await.expect("it is given up");
-    assert_eq!(answer.unwrap_err().code(), Code::DeadlineExceeded);
+    let response = tokio::time::timeout(TIMEOUT, calling).await.expect("the server times out");
+    assert_eq!(response.unwrap_err().code(), Code::DeadlineExceeded);
     cluster.process('A').signal(rustix::process::Signal::TERM);
-    assert!(cluster.process('A').ended(PATIENCE).await.success());
+    assert!(cluster.process('A').ended(TIMEOUT).await.success());
 }

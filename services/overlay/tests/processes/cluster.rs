@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use chassis::Tls;
 use chassis::client::channel::{Channel, Connector};
-use overlay::client::{Answer, Client, Operation, Refusal, Team};
+use overlay::client::{Client, Error, Operation, Response, Team};
 use tokio::task::JoinHandle;
 
 use testing::process::{Process, free_address};
 
 /// The timeout of every wait, for a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Keeps neighbours connected when heartbeats are late, as on a busy machine.
-pub(crate) const PATIENT: (&str, &str) = ("OVERLAY_PATIENCE_MS", "60000");
+pub(crate) const LONG_FAILURE_TIMEOUT: (&str, &str) = ("OVERLAY_FAILURE_TIMEOUT_MS", "60000");
 
 fn binary(id: char) -> &'static str {
     match id {
@@ -46,21 +46,21 @@ impl Cluster {
         Self::start_secured(variables, None).await
     }
 
-    /// Starts all processes with certificates from `folder/ID`.
+    /// Starts all processes with certificates from `directory/ID`.
     pub(crate) async fn start_secured(
         variables: &[(&'static str, &str)],
-        folder: Option<&Path>,
+        directory: Option<&Path>,
     ) -> Self {
         let addresses: BTreeMap<_, _> = ('A'..='F').map(|id| (id, free_address())).collect();
         let moved: String = addresses.iter().map(|(id, at)| format!("{id}={at},")).collect();
         let mut all = vec![("OVERLAY_ADDRESSES", moved)];
         all.extend(variables.iter().map(|(name, value)| (*name, (*value).to_owned())));
-        let tls = folder.map(Path::to_owned);
+        let tls = directory.map(Path::to_owned);
         let mut cluster = Self { addresses, variables: all, processes: BTreeMap::new(), tls };
         for id in 'A'..='F' {
             cluster.run(id);
         }
-        cluster.whole_again().await;
+        cluster.wait_until_complete().await;
         cluster
     }
 
@@ -68,16 +68,17 @@ impl Cluster {
     pub(crate) fn run(&mut self, id: char) {
         self.processes.remove(&id);
         let mut variables = self.variables.clone();
-        if let Some(folder) = &self.tls {
-            variables.push(("ENSEMBLE_TLS_DIR", folder.join(id.to_string()).display().to_string()));
+        if let Some(directory) = &self.tls {
+            variables
+                .push(("ENSEMBLE_TLS_DIR", directory.join(id.to_string()).display().to_string()));
         }
         self.processes.insert(id, start(id, &variables));
     }
 
-    /// Enables TLS with certificates from `folder/ID` for all processes that start from now on.
+    /// Enables TLS with certificates from `directory/ID` for all processes that start from now on.
     /// With `optional` they also accept clear text.
-    pub(crate) fn secure(&mut self, folder: &Path, optional: bool) {
-        self.tls = Some(folder.to_owned());
+    pub(crate) fn secure(&mut self, directory: &Path, optional: bool) {
+        self.tls = Some(directory.to_owned());
         self.variables.retain(|(name, _)| *name != "ENSEMBLE_TLS_OPTIONAL");
         let switch = if optional { "on" } else { "off" };
         self.variables.push(("ENSEMBLE_TLS_OPTIONAL", switch.to_owned()));
@@ -97,32 +98,32 @@ impl Cluster {
     }
 
     pub(crate) fn connector(&self) -> Connector {
-        let tls = self.tls.as_ref().map(|folder| Tls::read(&folder.join("client")).unwrap());
+        let tls = self.tls.as_ref().map(|directory| Tls::read(&directory.join("client")).unwrap());
         Connector::new(tls)
     }
 
     pub(crate) async fn channel(&self, id: char) -> Channel {
-        self.connector().connect(self.address(id), PATIENCE).await.unwrap()
+        self.connector().connect(self.address(id), TIMEOUT).await.unwrap()
     }
 
     pub(crate) async fn client(&self, id: char) -> Client {
-        Client::connect(&self.connector(), self.address(id), PATIENCE).await.unwrap()
+        Client::connect(&self.connector(), self.address(id), TIMEOUT).await.unwrap()
     }
 
     /// Sends requests to A until a response is complete.
-    pub(crate) async fn whole_again(&self) {
-        self.until(|answer| answer.complete).await;
+    pub(crate) async fn wait_until_complete(&self) {
+        self.until(|response| response.complete).await;
     }
 
     /// Sends requests to A until a response meets the condition.
-    pub(crate) async fn until(&self, is_right: impl Fn(&Answer) -> bool) -> Answer {
+    pub(crate) async fn until(&self, condition: impl Fn(&Response) -> bool) -> Response {
         let started = Instant::now();
         let mut last = String::from("no connection");
-        while started.elapsed() < PATIENCE {
+        while started.elapsed() < TIMEOUT {
             let (connector, second) = (self.connector(), Duration::from_secs(1));
             if let Ok(client) = Client::connect(&connector, self.address('A'), second).await {
                 match process(&client, b"hello", Duration::from_secs(2)).await {
-                    Ok(answer) if is_right(&answer) => return answer,
+                    Ok(response) if condition(&response) => return response,
                     other => last = format!("{other:?}"),
                 }
             }
@@ -138,9 +139,9 @@ impl Cluster {
 pub(crate) fn process_many(
     client: &Client,
     count: usize,
-) -> Vec<JoinHandle<Result<Answer, Refusal>>> {
-    let ask = |client: Client| async move { process(&client, b"hello", PATIENCE).await };
-    (0..count).map(|_| tokio::spawn(ask(client.clone()))).collect()
+) -> Vec<JoinHandle<Result<Response, Error>>> {
+    let send = |client: Client| async move { process(&client, b"hello", TIMEOUT).await };
+    (0..count).map(|_| tokio::spawn(send(client.clone()))).collect()
 }
 
 /// Sends a request.
@@ -148,6 +149,6 @@ pub(crate) async fn process(
     client: &Client,
     payload: &[u8],
     deadline: Duration,
-) -> Result<Answer, Refusal> {
+) -> Result<Response, Error> {
     client.forward(payload.to_vec(), Operation::Process, Team::Unspecified, deadline).await
 }

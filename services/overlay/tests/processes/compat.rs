@@ -1,4 +1,5 @@
-//! Our commands with a student's leader, which has only the course's protocol.
+//! Our commands with a legacy server, which has only the service of the course document
+//! (`docs/origin.md`).
 
 use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
 use proto::compat::{MetricsRequest, MetricsResponse, Request, Response};
@@ -9,10 +10,10 @@ use tonic::Status;
 const COMPLETE: &str = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed";
 
 /// The payload chooses the result.
-struct Student;
+struct LegacyServer;
 
 #[tonic::async_trait]
-impl OverlayNode for Student {
+impl OverlayNode for LegacyServer {
     async fn forward(
         &self,
         request: tonic::Request<Request>,
@@ -35,9 +36,9 @@ impl OverlayNode for Student {
 }
 
 #[tokio::test]
-async fn commands_fall_back_to_the_protocol_of_the_course() {
+async fn commands_fall_back_to_the_compat_protocol() {
     let mut server = Server::bind().await;
-    let service = OverlayNodeServer::new(Student);
+    let service = OverlayNodeServer::new(LegacyServer);
     server.serve(tonic::transport::Server::builder().add_service(service)).await;
     let shell = Shell::at_endpoint(&overlay::COMMANDS, &server.address());
     assert_eq!(shell.succeed("forward hello").await.text, format!("{COMPLETE}\n"));
@@ -51,6 +52,6 @@ async fn commands_fall_back_to_the_protocol_of_the_course() {
     assert!(shell.fail("forward overloaded", 1).await.contains("the result is empty"));
     for option in ["--team pink", "--operation digest"] {
         let error = shell.fail(&format!("forward {option} hello"), 1).await;
-        assert!(error.contains("the course's protocol has no"), "{error}");
+        assert!(error.contains("the compat protocol has no"), "{error}");
     }
 }

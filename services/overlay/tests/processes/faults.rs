@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use overlay::client::{Answer, Refusal};
+use overlay::client::{Error, Response};
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 use proto::ensemble::faults::v1::{
     CrashRequest, CutRequest, DelayRequest, DropRequest, HealRequest, SuspendRequest,
@@ -11,15 +11,18 @@ use proto::ensemble::observe::v1::WatchRequest;
 use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
 use proto::ensemble::observe::v1::watch_response::Seen;
 
-use crate::cluster::{Cluster, PATIENCE, PATIENT, process, process_many};
+use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process, process_many};
 use testing::wait::until;
 
-const QUICK: [(&str, &str); 3] =
-    [("ENSEMBLE_FAULTS", "on"), ("OVERLAY_HEARTBEAT_MS", "50"), ("OVERLAY_PATIENCE_MS", "300")];
+const FAST_FAILURE_DETECTION: [(&str, &str); 3] = [
+    ("ENSEMBLE_FAULTS", "on"),
+    ("OVERLAY_HEARTBEAT_MS", "50"),
+    ("OVERLAY_FAILURE_TIMEOUT_MS", "300"),
+];
 
 #[tokio::test]
-async fn cut_link_is_reported_and_recovers() {
-    let cluster = Cluster::start(&QUICK).await;
+async fn partition_is_reported_and_heals() {
+    let cluster = Cluster::start(&FAST_FAILURE_DETECTION).await;
     let mut watcher = ObserveServiceClient::new(cluster.channel('A').await);
     let mut seen = watcher.watch(WatchRequest::default()).await.unwrap().into_inner();
     let first = seen.message().await.unwrap().unwrap();
@@ -31,9 +34,9 @@ async fn cut_link_is_reported_and_recovers() {
     let unknown = CutRequest { peers: vec!["Z".into()], direction: 0 };
     assert_eq!(faults.cut(unknown).await.unwrap_err().code(), tonic::Code::InvalidArgument);
     // Blocks one direction: E receives nothing from A.
-    let cut = CutRequest { peers: vec!["A".into()], direction: 1 };
-    faults.cut(cut).await.unwrap();
-    cluster.until(|answer| answer.detours.iter().any(|detour| detour.through == "B")).await;
+    let partition = CutRequest { peers: vec!["A".into()], direction: 1 };
+    faults.cut(partition).await.unwrap();
+    cluster.until(|response| response.detours.iter().any(|detour| detour.through == "B")).await;
     let event = async {
         loop {
             match seen.message().await.unwrap().unwrap().seen {
@@ -42,9 +45,9 @@ async fn cut_link_is_reported_and_recovers() {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, event).await.expect("an event");
+    tokio::time::timeout(TIMEOUT, event).await.expect("an event");
     faults.heal(HealRequest {}).await.unwrap();
-    cluster.whole_again().await;
+    cluster.wait_until_complete().await;
 }
 
 #[tokio::test]
@@ -53,48 +56,47 @@ async fn full_queue_rejects_requests_with_a_retry_delay() {
         ("ENSEMBLE_FAULTS", "on"),
         ("OVERLAY_ACTIVE_LIMIT", "5"),
         ("OVERLAY_QUEUE_LIMIT", "10"),
-        PATIENT,
+        LONG_FAILURE_TIMEOUT,
     ])
     .await;
     let mut faults = FaultServiceClient::new(cluster.channel('F').await);
     faults.suspend(SuspendRequest { period_ms: 60_000 }).await.unwrap();
     let client = cluster.client('A').await;
-    let asking = process_many(&client, 40);
+    let pending = process_many(&client, 40);
     until(cluster.process('A'), async || {
-        let metrics = client.metrics(PATIENCE).await.unwrap();
-        ((metrics.active, metrics.queued, metrics.refused) == (5, 10, 25)).then_some(())
+        let metrics = client.metrics(TIMEOUT).await.unwrap();
+        ((metrics.active, metrics.queued, metrics.rejected) == (5, 10, 25)).then_some(())
     })
     .await;
     faults.heal(HealRequest {}).await.unwrap();
-    let (mut answered, mut refused) = (0, 0);
-    for outcome in asking {
+    let (mut completed, mut rejected) = (0, 0);
+    for outcome in pending {
         match outcome.await.unwrap() {
-            Ok(_) => answered += 1,
-            Err(Refusal::Exhausted(after)) => {
+            Ok(_) => completed += 1,
+            Err(Error::Exhausted(after)) => {
                 assert!(after >= Duration::from_millis(10));
-                refused += 1;
+                rejected += 1;
             }
             Err(other) => panic!("{other}"),
         }
     }
-    assert_eq!((answered, refused), (15, 25));
-    cluster.whole_again().await;
+    assert_eq!((completed, rejected), (15, 25));
+    cluster.wait_until_complete().await;
 }
 
 #[tokio::test]
 async fn disconnected_client_frees_its_slot() {
-    let mut cluster = Cluster::start(&[("ENSEMBLE_FAULTS", "on"), PATIENT]).await;
+    let mut cluster = Cluster::start(&[("ENSEMBLE_FAULTS", "on"), LONG_FAILURE_TIMEOUT]).await;
     let mut faults = FaultServiceClient::new(cluster.channel('F').await);
     faults.suspend(SuspendRequest { period_ms: 60_000 }).await.unwrap();
     let client = cluster.client('A').await;
-    let asking = process_many(&client, 3);
-    let active = async |wanted: u32| {
-        (client.metrics(PATIENCE).await.unwrap().active == wanted).then_some(())
-    };
+    let pending = process_many(&client, 3);
+    let active =
+        async |wanted: u32| (client.metrics(TIMEOUT).await.unwrap().active == wanted).then_some(());
     until(cluster.process('A'), async || active(3).await).await;
-    asking.iter().for_each(|call| call.abort());
+    pending.iter().for_each(|call| call.abort());
     until(cluster.process('A'), async || active(0).await).await;
-    assert_eq!(client.metrics(PATIENCE).await.unwrap().cancelled, 3);
+    assert_eq!(client.metrics(TIMEOUT).await.unwrap().cancelled, 3);
 }
 
 #[tokio::test]
@@ -104,21 +106,22 @@ async fn delay_drop_and_crash_take_effect() {
     let client = cluster.client('A').await;
     faults.delay(DelayRequest { min_ms: 300, max_ms: 400 }).await.unwrap();
     let started = Instant::now();
-    assert!(process(&client, b"x", PATIENCE).await.unwrap().complete);
+    assert!(process(&client, b"x", TIMEOUT).await.unwrap().complete);
     assert!(started.elapsed() >= Duration::from_millis(300), "{:?}", started.elapsed());
     faults.heal(HealRequest {}).await.unwrap();
 
     faults.drop(DropRequest { probability: 1.0 }).await.unwrap();
-    let lacks_c = |answer: &Answer| answer.missing.iter().any(|missing| missing.process == "C");
+    let lacks_c =
+        |response: &Response| response.missing.iter().any(|missing| missing.process == "C");
     cluster.until(lacks_c).await;
     let status = faults.drop(DropRequest { probability: 2.0 }).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::InvalidArgument);
     faults.heal(HealRequest {}).await.unwrap();
-    cluster.whole_again().await;
+    cluster.wait_until_complete().await;
 
     // The crash also breaks this connection.
     faults.crash(CrashRequest {}).await.unwrap_err();
-    assert_eq!(cluster.process('C').ended(PATIENCE).await.code(), Some(137));
+    assert_eq!(cluster.process('C').ended(TIMEOUT).await.code(), Some(137));
     cluster.run('C');
-    cluster.whole_again().await;
+    cluster.wait_until_complete().await;
 }

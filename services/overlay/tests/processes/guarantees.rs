@@ -5,17 +5,17 @@ use proto::compat::{MetricsRequest, Request};
 use proto::ensemble::faults::v1::HealRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 
-use crate::cluster::{Cluster, PATIENT};
+use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT};
 
 #[tokio::test]
-async fn original_client_gets_the_original_response() {
-    let cluster = Cluster::start(&[PATIENT]).await;
+async fn legacy_client_gets_the_compat_response() {
+    let cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
     let mut client = OverlayNodeClient::new(cluster.channel('A').await);
     let request = Request { payload: "hello".into(), hops: Vec::new() };
-    let answer = client.forward(request).await.unwrap().into_inner();
+    let response = client.forward(request).await.unwrap().into_inner();
     let complete = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed";
-    assert_eq!(answer.result, complete);
-    assert_eq!(answer.hops, ["A", "B", "C", "E", "F", "D"]);
+    assert_eq!(response.result, complete);
+    assert_eq!(response.hops, ["A", "B", "C", "E", "F", "D"]);
     let metrics = client.get_metrics(MetricsRequest {}).await.unwrap().into_inner();
     assert_eq!((metrics.process_id.as_str(), metrics.role.as_str()), ("A", "leader"));
     assert_eq!((metrics.max_capacity, metrics.queue_size), (100, 0));
@@ -30,14 +30,14 @@ async fn original_client_gets_the_original_response() {
     assert_eq!(worker.forward(request).await.unwrap().into_inner().result, "F-processed");
 }
 
-/// The response of the assignment has no field for detours, so it does not use them.
+/// The compat response has no field for detours, so it does not use them.
 #[tokio::test]
-async fn original_client_gets_no_detour_around_a_failed_leader() {
+async fn legacy_client_gets_no_detour_around_a_failed_leader() {
     let mut cluster = Cluster::start(&[]).await;
     cluster.kill('E');
-    cluster.until(|answer| !answer.detours.is_empty()).await;
+    cluster.until(|response| !response.detours.is_empty()).await;
     let mut client = OverlayNodeClient::new(cluster.channel('A').await);
     let request = Request { payload: "hello".into(), hops: Vec::new() };
-    let answer = client.forward(request).await.unwrap().into_inner();
-    assert_eq!(answer.result, "A|B|C-processed;B-processed");
+    let response = client.forward(request).await.unwrap().into_inner();
+    assert_eq!(response.result, "A|B|C-processed;B-processed");
 }

@@ -5,8 +5,8 @@
 mod bad_input;
 mod certificates;
 mod cluster;
-mod course;
-mod ending;
+mod compat;
 mod faults;
 mod guarantees;
+mod shutdown;
 mod traces;

@@ -10,7 +10,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::cluster::{Cluster, PATIENCE, PATIENT, process_many};
+use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process_many};
 
 #[tokio::test]
 async fn open_connections_do_not_prevent_the_shutdown() {
@@ -29,7 +29,7 @@ async fn open_connections_do_not_prevent_the_shutdown() {
     // The health status changes before the connection is closed.
     let status = statuses.message().await.unwrap().unwrap().status();
     assert_eq!(status, ServingStatus::NotServing);
-    let ended = cluster.process('A').ended(PATIENCE).await;
+    let ended = cluster.process('A').ended(TIMEOUT).await;
     assert!(ended.success(), "{ended}: {}", cluster.process('A').log());
 }
 
@@ -42,19 +42,19 @@ async fn leaders_finish_open_requests_at_shutdown() {
 }
 
 async fn assert_finishes_open_request(id: char) {
-    let mut cluster = Cluster::start(&[PATIENT]).await;
+    let mut cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
     let client = cluster.client('A').await;
     cluster.process('F').signal(Signal::STOP);
-    let asking = process_many(&client, 1).remove(0);
+    let pending = process_many(&client, 1).remove(0);
     let last = cluster.client('E').await;
-    while last.metrics(PATIENCE).await.unwrap().active == 0 {
+    while last.metrics(TIMEOUT).await.unwrap().active == 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     cluster.process(id).signal(Signal::TERM);
     cluster.process('F').signal(Signal::CONT);
-    let answer = asking.await.unwrap().expect("a response");
-    assert!(answer.complete, "{answer:?}");
-    assert!(cluster.process(id).ended(PATIENCE).await.success());
+    let response = pending.await.unwrap().expect("a response");
+    assert!(response.complete, "{response:?}");
+    assert!(cluster.process(id).ended(TIMEOUT).await.success());
 }
 
 #[tokio::test]
@@ -66,12 +66,12 @@ async fn second_signal_exits_immediately() {
     cluster.process('A').signal(Signal::TERM);
     while statuses.message().await.unwrap().unwrap().status() != ServingStatus::NotServing {}
     cluster.process('A').signal(Signal::TERM);
-    assert_eq!(cluster.process('A').ended(PATIENCE).await.code(), Some(130));
+    assert_eq!(cluster.process('A').ended(TIMEOUT).await.code(), Some(130));
 }
 
 #[tokio::test]
-async fn tied_process_exits_with_its_parent() {
+async fn process_exits_with_its_parent() {
     let mut cluster = Cluster::start(&[]).await;
     drop(cluster.process('D').child.stdin.take());
-    assert!(cluster.process('D').ended(PATIENCE).await.success());
+    assert!(cluster.process('D').ended(TIMEOUT).await.success());
 }

@@ -10,7 +10,7 @@ use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, PATIENCE, PATIENT, process, start};
+use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process, start};
 use testing::collector::{Collector, under};
 use testing::process::{Process, free_address};
 use testing::wait::until;
@@ -28,24 +28,24 @@ fn caller(number: u8) -> (Span, String, String) {
 #[tokio::test]
 async fn request_creates_one_trace_of_all_processes() {
     let collector = Collector::start();
-    let variables = [(TRACES, &*collector.url()), PATIENT];
+    let variables = [(TRACES, &*collector.url()), LONG_FAILURE_TIMEOUT];
     let cluster = Cluster::start(&variables).await;
     let client = cluster.client('A').await;
     let (span, trace, root) = caller(7);
-    let answer = span.scope(process(&client, b"hello", PATIENCE)).await.unwrap();
-    assert!(answer.complete, "{answer:?}");
+    let response = span.scope(process(&client, b"hello", TIMEOUT)).await.unwrap();
+    assert!(response.complete, "{response:?}");
     let (_, spans) = collector.until(&trace, |spans| (spans.len() >= 6).then_some(())).await;
-    let [asked] = under(&spans, &root, FORWARD)[..] else { panic!("{spans:#?}") };
-    assert_eq!((asked.node(), &*asked.service), ("A", "overlay-leader"));
-    assert_eq!((asked.kind, &asked.error), (SpanKind::Server, &None));
-    assert_eq!(asked.attributes["rpc.response.status_code"], "OK");
-    // The span of each process is a child of the span of the process that asked it.
+    let [root_span] = under(&spans, &root, FORWARD)[..] else { panic!("{spans:#?}") };
+    assert_eq!((root_span.node(), &*root_span.service), ("A", "overlay-leader"));
+    assert_eq!((root_span.kind, &root_span.error), (SpanKind::Server, &None));
+    assert_eq!(root_span.attributes["rpc.response.status_code"], "OK");
+    // The span of each process is a child of the span of its parent process.
     let by_id: BTreeMap<_, _> = spans.iter().map(|span| (&*span.id, span.node())).collect();
-    let mut edges: Vec<_> = (spans.iter().filter(|span| span.name == "overlay question"))
+    let mut edges: Vec<_> = (spans.iter().filter(|span| span.name == "overlay request"))
         .map(|span| (by_id[&*span.parent], span.node()))
         .collect();
-    let mut visits: Vec<_> = (answer.visits.iter().skip(1))
-        .map(|visit| (visit.asked_by.as_str(), visit.process.as_str()))
+    let mut visits: Vec<_> = (response.visits.iter().skip(1))
+        .map(|visit| (visit.parent.as_str(), visit.process.as_str()))
         .collect();
     edges.sort_unstable();
     visits.sort_unstable();
@@ -82,29 +82,29 @@ async fn missing_collector_is_logged_once() {
         ("OTEL_METRIC_EXPORT_INTERVAL", "100".to_owned()),
         ("OTEL_BSP_SCHEDULE_DELAY", "50".to_owned()),
     ];
-    let mut lonely = start('C', &variables);
+    let mut worker = start('C', &variables);
     let (connector, second) = (Connector::new(None), Duration::from_secs(1));
-    let channel = until(&lonely, async || connector.connect(&address, second).await.ok()).await;
-    let ask = async || {
+    let channel = until(&worker, async || connector.connect(&address, second).await.ok()).await;
+    let send = async || {
         let mut client = OverlayServiceClient::new(channel.clone());
         client.get_metrics(pb::GetMetricsRequest {}).await.unwrap();
     };
-    let lines = |process: &Process, words: &str| process.log().matches(words).count();
-    until(&lonely, async || {
-        ask().await;
-        (lines(&lonely, "cannot export") >= 2).then_some(())
+    let lines = |process: &Process, text: &str| process.log().matches(text).count();
+    until(&worker, async || {
+        send().await;
+        (lines(&worker, "cannot export") >= 2).then_some(())
     })
     .await;
     let again = Collector::start_at(&collector);
-    until(&lonely, async || {
-        ask().await;
-        let is_back = lines(&lonely, "exporting traces again") == 1;
+    until(&worker, async || {
+        send().await;
+        let is_back = lines(&worker, "exporting traces again") == 1;
         (is_back && !again.spans().is_empty()).then_some(())
     })
     .await;
-    let log = lonely.log();
+    let log = worker.log();
     assert_eq!(log.matches("cannot export traces").count(), 1, "{log}");
     assert_eq!(log.matches("cannot export metrics").count(), 1, "{log}");
-    lonely.signal(Signal::TERM);
-    assert!(lonely.ended(PATIENCE).await.success());
+    worker.signal(Signal::TERM);
+    assert!(worker.ended(TIMEOUT).await.success());
 }

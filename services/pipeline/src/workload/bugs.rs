@@ -1,4 +1,4 @@
-//! The rules of the pipeline that `ensemble test pipeline --bug NAME` breaks. Members and
+//! The bugs that `ensemble test pipeline --bug NAME` injects. Members and
 //! failover are those of the real registry.
 
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::{number, request};
-use crate::registry::Knowledge;
+use crate::registry::RegistryState;
 use crate::worker::square;
 use crate::{Member, Square};
 
@@ -17,16 +17,16 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "ignore-epochs",
         about: "The registry accepts results of a master that was replaced",
-        run: |seed| run(seed, Some(Rule::RejectOldEpochs)),
+        run: |seed| run(seed, Some(Bug::IgnoreEpochs)),
     },
     InjectedBug {
         name: "forget-on-restart",
-        about: "The registry keeps epochs and results in memory alone",
-        run: |seed| run(seed, Some(Rule::RememberEverything)),
+        about: "The registry keeps epochs and results only in memory",
+        run: |seed| run(seed, Some(Bug::ForgetOnRestart)),
     },
     InjectedBug {
         name: "square-first-digits",
-        about: "A worker answers before the whole number has arrived",
+        about: "A worker responds before the whole number has arrived",
         run: |seed| {
             simulate_service(seed, request, |random, inputs| {
                 let serve = |input: &Value| {
@@ -40,16 +40,16 @@ pub(super) static BUGS: &[InjectedBug] = &[
 ];
 
 #[derive(Clone, Copy, PartialEq)]
-enum Rule {
-    RejectOldEpochs,
-    RememberEverything,
+enum Bug {
+    IgnoreEpochs,
+    ForgetOnRestart,
 }
 
 const STEPS: u64 = 200;
 const STEP: Duration = Duration::from_millis(500);
 const TTL_MS: u32 = 1_000;
 
-/// A master, and what it believes.
+/// The local state of a master.
 #[derive(Default)]
 struct Master {
     id: &'static str,
@@ -58,65 +58,68 @@ struct Master {
     /// The index of the last result when the epoch began, or of its own last one.
     last: u64,
     /// It does nothing before this step.
-    frozen_until: u64,
+    paused_until: u64,
 }
 
-/// Runs a registry that follows all rules but one, with two masters that freeze. The registry
-/// restarts.
-fn run(seed: u64, broken: Option<Rule>) -> Run {
+/// Runs a registry that restarts, with the given bug, and two masters that pause.
+fn run(seed: u64, bug: Option<Bug>) -> Run {
     let (mut random, start) = (StdRng::seed_from_u64(seed), Instant::now());
-    let (mut known, mut run) = (Knowledge::default(), Run::default());
+    let (mut state, mut run) = (RegistryState::default(), Run::default());
     let mut masters = ["master-1", "master-2"].map(|id| Master { id, ..Master::default() });
     for step in 1..=STEPS {
         let (now, at) = (start + STEP * step as u32, STEP * step as u32);
         if random.random_bool(0.02) {
             run.story.push((at, "the registry restarts".to_owned()));
-            if broken == Some(Rule::RememberEverything) {
-                known = Knowledge::default();
+            if bug == Some(Bug::ForgetOnRestart) {
+                state = RegistryState::default();
             }
         }
         for master in &mut masters {
-            if step < master.frozen_until {
+            if step < master.paused_until {
                 continue;
             }
             if random.random_bool(0.05) {
-                run.story.push((at, format!("{} freezes", master.id)));
-                master.frozen_until = step + random.random_range(1..8);
+                run.story.push((at, format!("{} is paused", master.id)));
+                master.paused_until = step + random.random_range(1..8);
                 continue;
             }
-            // A master that wakes up reports before it sends its next heartbeat.
-            run.history.calls.extend(report(master, &mut known, broken, at));
-            send_heartbeat(master, &mut known, now);
+            // A master that resumes reports before it sends its next heartbeat.
+            run.history.calls.extend(report(master, &mut state, bug, at));
+            send_heartbeat(master, &mut state, now);
         }
-        known.members.detect_failures(now);
-        let before = known.failover.active().to_owned();
-        if let Some(id) = known.failover.elect(&known.members).map(str::to_owned) {
-            let epoch = known.failover.epoch;
-            let why = if before.is_empty() { "" } else { ", because the last one was silent" };
-            run.story.push((at, format!("{id} is the active master of epoch {epoch}{why}")));
+        state.members.detect_failures(now);
+        let before = state.failover.active().to_owned();
+        if let Some(id) = state.failover.elect(&state.members).map(str::to_owned) {
+            let epoch = state.failover.epoch;
+            let reason = if before.is_empty() {
+                ""
+            } else {
+                ", because the previous one sent no heartbeats"
+            };
+            run.story.push((at, format!("{id} is the active master of epoch {epoch}{reason}")));
         }
     }
     run
 }
 
-fn send_heartbeat(master: &mut Master, known: &mut Knowledge, now: Instant) {
-    if !known.members.renew(master.id, master.registration, now) {
+fn send_heartbeat(master: &mut Master, state: &mut RegistryState, now: Instant) {
+    if !state.members.renew(master.id, master.registration, now) {
         let (id, role) = (master.id.to_owned(), "master".to_owned());
         let member = Member { id, role, ttl_ms: TTL_MS, ..Member::default() };
-        master.registration = known.members.register(member, now).expect("there is room");
+        master.registration = state.members.register(member, now).expect("there is room");
     }
-    let epoch = known.failover.epoch_of(master.id, master.registration);
+    let epoch = state.failover.epoch_of(master.id, master.registration);
     if epoch != master.epoch {
-        (master.epoch, master.last) = (epoch, known.failover.last());
+        (master.epoch, master.last) = (epoch, state.failover.last());
     }
 }
 
-/// Lets an active master report its next result. Returns it as the client sees it that follows the
-/// results.
+/// Lets an active master report its next result. Returns the call that a client which follows the
+/// results would record.
 fn report(
     master: &mut Master,
-    known: &mut Knowledge,
-    broken: Option<Rule>,
+    state: &mut RegistryState,
+    bug: Option<Bug>,
     at: Duration,
 ) -> Option<Call> {
     if master.epoch == 0 {
@@ -131,14 +134,14 @@ fn report(
         master: master.id.to_owned(),
         epoch: master.epoch,
     };
-    if broken == Some(Rule::RejectOldEpochs) {
-        (result.index, result.epoch) = (known.failover.last() + 1, known.failover.epoch);
+    if bug == Some(Bug::IgnoreEpochs) {
+        (result.index, result.epoch) = (state.failover.last() + 1, state.failover.epoch);
     }
     let mut checked = result.clone();
-    if broken == Some(Rule::RejectOldEpochs) {
-        checked.master = known.failover.active().to_owned();
+    if bug == Some(Bug::IgnoreEpochs) {
+        checked.master = state.failover.active().to_owned();
     }
-    if known.failover.report(checked).is_err() {
+    if state.failover.report(checked).is_err() {
         master.epoch = 0;
         return None;
     }
@@ -153,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn judge_finds_every_flaw_and_nothing_else() {
+    fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| run(seed, None));
     }
 }

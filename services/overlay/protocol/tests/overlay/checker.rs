@@ -10,7 +10,7 @@ use protocol::NodeId;
 use crate::requests::{count, value};
 
 /// Panics unless this is a valid result of `me` for a task that had passed `hops`.
-pub(crate) fn audit(
+pub(crate) fn check_report(
     topology: &Topology,
     me: NodeId,
     task: &Task,
@@ -21,13 +21,13 @@ pub(crate) fn audit(
         let part = (task.operation != Operation::Process).then(|| task.part.range());
         let missing = report.missing.iter().map(|missing| (missing.process, missing.reason));
         assert!(missing.eq([(me, Reason::Visited)]) && report.missing[0].part == part);
-        assert!(report.visits.is_empty() && report.text.is_empty() && report.pieces.is_empty());
+        assert!(report.visits.is_empty() && report.text.is_empty() && report.subtrees.is_empty());
         return;
     }
-    Audit { topology, me, task, hops, report }.check_all();
+    Checker { topology, me, task, hops, report }.check_all();
 }
 
-struct Audit<'a> {
+struct Checker<'a> {
     topology: &'a Topology,
     me: NodeId,
     task: &'a Task,
@@ -35,7 +35,7 @@ struct Audit<'a> {
     report: &'a Report,
 }
 
-impl Audit<'_> {
+impl Checker<'_> {
     fn check_all(&self) {
         self.check_visits_form_a_tree();
         self.check_visited_and_missing_are_disjoint();
@@ -54,13 +54,13 @@ impl Audit<'_> {
             assert!(passed.insert(visit.process), "{} is visited twice", visit.process);
             assert!(visit.queued <= visit.total, "the queue is part of the time");
             if index == 0 {
-                assert_eq!((visit.process, visit.asked_by), (self.me, self.hops.last().copied()));
+                assert_eq!((visit.process, visit.parent), (self.me, self.hops.last().copied()));
             } else {
-                let by = visit.asked_by.expect("a sender");
-                assert!(passed.contains(&by), "{by} was visited before");
-                assert!(self.topology.place(by).neighbours.contains(&visit.process));
+                let parent = visit.parent.expect("a sender");
+                assert!(passed.contains(&parent), "{parent} was visited before");
+                assert!(self.topology.process(parent).neighbours.contains(&visit.process));
             }
-            let works = self.topology.place(visit.process).role == Role::Worker;
+            let works = self.topology.process(visit.process).role == Role::Worker;
             assert_eq!(visit.part.is_some(), works, "only workers process a part");
         }
     }
@@ -88,8 +88,8 @@ impl Audit<'_> {
         let visited = self.visited();
         let named = &visited | &self.missing();
         assert!(named.contains(&self.me), "{:?}", self.report);
-        for (process, by) in self.expected() {
-            let is_behind = !visited.contains(&by);
+        for (process, parent) in self.expected() {
+            let is_behind = !visited.contains(&parent);
             assert!(
                 named.contains(&process) || is_behind || self.may_be_idle(),
                 "{process} is silently absent: {:?}",
@@ -99,36 +99,36 @@ impl Audit<'_> {
     }
 
     /// Whether the payload is so short that some parts can be empty. Processes with an empty part
-    /// are not asked.
+    /// receive no request.
     fn may_be_idle(&self) -> bool {
         let bytes = &self.task.part.bytes;
-        let grain = match self.task.operation {
+        let min_length = match self.task.operation {
             Operation::Process => return false,
             Operation::WordCount => {
                 let words = bytes.split(u8::is_ascii_whitespace);
                 words.map(|word| word.len() + 2).max().unwrap_or_default() * 6
             }
-            Operation::Digest => Part::DIGEST_GRAIN as usize * 4,
+            Operation::Digest => Part::DIGEST_BLOCK_SIZE as usize * 4,
         };
-        !bytes.is_empty() && bytes.len() < grain
+        !bytes.is_empty() && bytes.len() < min_length
     }
 
-    /// Returns the expected processes, each with the one that asks it.
+    /// Returns the expected processes, each with its parent.
     fn expected(&self) -> Vec<(NodeId, NodeId)> {
         let mut expected = Vec::new();
         for team in self.task.teams.iter() {
             let detour = self.report.detours.iter().find(|detour| detour.team == team);
             let mut leaders = vec![self.me];
-            if self.topology.place(self.me).role == Role::Leader {
+            if self.topology.process(self.me).role == Role::Leader {
                 leaders = self.next(self.me, Role::TeamLeader, team).collect();
                 expected.extend(leaders.iter().map(|&leader| (leader, self.me)));
             }
             for leader in leaders {
                 expected.extend(self.next(leader, Role::Worker, team).map(|worker| {
-                    let by = detour.map_or(leader, |detour| detour.through);
+                    let parent = detour.map_or(leader, |detour| detour.through);
                     // Processes that a detour cannot reach must be named as missing.
-                    let is_reached = self.topology.place(by).neighbours.contains(&worker);
-                    (worker, if is_reached { by } else { self.me })
+                    let is_reached = self.topology.process(parent).neighbours.contains(&worker);
+                    (worker, if is_reached { parent } else { self.me })
                 }));
             }
         }
@@ -136,30 +136,31 @@ impl Audit<'_> {
     }
 
     fn next(&self, of: NodeId, role: Role, team: Team) -> impl Iterator<Item = NodeId> {
-        let place = move |id: &NodeId| self.topology.place(*id);
-        let fits = move |id: &NodeId| place(id).role == role && place(id).team == team;
-        self.topology.place(of).neighbours.iter().copied().filter(fits)
+        let info = move |id: &NodeId| self.topology.process(*id);
+        let fits = move |id: &NodeId| info(id).role == role && info(id).team == team;
+        self.topology.process(of).neighbours.iter().copied().filter(fits)
     }
 
     fn check_detours(&self) {
         for detour in &self.report.detours {
             assert!(self.task.detour, "a detour is allowed");
             let missing = self.report.missing.iter().find(|missing| {
-                let place = self.topology.place(missing.process);
-                place.role == Role::TeamLeader && place.team == detour.team
+                let info = self.topology.process(missing.process);
+                info.role == Role::TeamLeader && info.team == detour.team
             });
             let reason = missing.expect("the team's leader is missing").reason;
             assert_eq!(reason, Reason::Unreachable, "detours avoid only unreachable processes");
             let through = detour.through;
             assert!(self.visited().contains(&through) || self.missing().contains(&through));
         }
-        // A team leader asks neighbours of the other team without a detour, if the client wants it.
-        if self.topology.place(self.me).role == Role::Leader {
+        // A team leader forwards to neighbours of the other team without a detour, if the client
+        // wants it.
+        if self.topology.process(self.me).role == Role::Leader {
             for visit in self.report.visits.iter().skip(1) {
-                let team = self.topology.place(visit.process).team;
-                let through = visit.asked_by.expect("a sender");
-                let by = self.topology.place(through);
-                let is_detour = by.role == Role::TeamLeader && by.team != team;
+                let team = self.topology.process(visit.process).team;
+                let through = visit.parent.expect("a sender");
+                let parent = self.topology.process(through);
+                let is_detour = parent.role == Role::TeamLeader && parent.team != team;
                 let is_reported = self.report.detours.contains(&Detour { team, through });
                 assert!(!is_detour || is_reported, "{visit:?} is an unreported detour");
             }
@@ -169,7 +170,7 @@ impl Audit<'_> {
     fn check_text(&self) {
         let parts = self.report.missing.iter().any(|missing| missing.part.is_some());
         assert!(!parts && self.report.count == WordCount::default());
-        assert!(self.report.pieces.is_empty());
+        assert!(self.report.subtrees.is_empty());
         let text = self.text(self.me).unwrap_or_default();
         assert_eq!(self.report.text, text, "the text follows the visits");
     }
@@ -178,17 +179,17 @@ impl Audit<'_> {
         if !self.visited().contains(&process) {
             return None;
         }
-        let place = self.topology.place(process);
-        let asked = self.report.visits.iter().filter(|visit| visit.asked_by == Some(process));
-        let mut shares: Vec<_> = asked.filter_map(|visit| self.text(visit.process)).collect();
-        let done = format!("{}-processed", place.name);
-        Some(match place.role {
+        let info = self.topology.process(process);
+        let children = self.report.visits.iter().filter(|visit| visit.parent == Some(process));
+        let mut results: Vec<_> = children.filter_map(|visit| self.text(visit.process)).collect();
+        let done = format!("{}-processed", info.name);
+        Some(match info.role {
             Role::Worker => done,
             Role::TeamLeader => {
-                shares.push(done);
-                format!("{}|{}", place.name, shares.join(";"))
+                results.push(done);
+                format!("{}|{}", info.name, results.join(";"))
             }
-            Role::Leader => format!("{}|{}", place.name, shares.join(";")),
+            Role::Leader => format!("{}|{}", info.name, results.join(";")),
         })
     }
 
@@ -207,7 +208,7 @@ impl Audit<'_> {
         }
         assert_eq!(at, whole.offset + whole.length, "no part is lost: {:?}", self.report);
         if self.task.operation == Operation::WordCount {
-            assert!(self.report.pieces.is_empty());
+            assert!(self.report.subtrees.is_empty());
             let counts = done.iter().map(|part| count(self.bytes(*part)));
             let sum = counts.fold(WordCount::default(), |sum, count| WordCount {
                 lines: sum.lines + count.lines,
@@ -216,31 +217,31 @@ impl Audit<'_> {
             });
             assert_eq!(self.report.count, sum, "the sum of the parts");
             if self.report.missing.iter().all(|missing| missing.part.is_none()) {
-                assert_eq!(sum, count(&self.task.part.bytes), "no word is cut in two");
+                assert_eq!(sum, count(&self.task.part.bytes), "no word is split");
             }
         } else {
             assert_eq!(self.report.count, WordCount::default());
-            self.check_pieces_cover_the_parts(&done);
+            self.check_subtrees_cover_the_parts(&done);
         }
     }
 
-    fn check_pieces_cover_the_parts(&self, done: &[Range]) {
-        let mut pieces = self.report.pieces.iter();
+    fn check_subtrees_cover_the_parts(&self, done: &[Range]) {
+        let mut subtrees = self.report.subtrees.iter();
         for part in done {
             let (mut at, end) = (part.offset, part.offset + part.length);
-            for piece in pieces.by_ref() {
-                assert_eq!(piece.range.offset, at, "pieces are adjacent");
-                assert_eq!(piece.value, value(piece.range, self.bytes(piece.range)));
-                at += piece.range.length;
+            for subtree in subtrees.by_ref() {
+                assert_eq!(subtree.range.offset, at, "subtrees are adjacent");
+                assert_eq!(subtree.value, value(subtree.range, self.bytes(subtree.range)));
+                at += subtree.range.length;
                 if at == end {
                     break;
                 }
             }
-            assert_eq!(at, end, "a part is made of its pieces");
+            assert_eq!(at, end, "a part is made of its subtrees");
         }
-        assert!(pieces.next().is_none(), "no piece without a part");
-        let offsets = self.report.pieces.iter().map(|piece| piece.range.offset);
-        assert!(offsets.is_sorted(), "pieces are in the order of their offsets");
+        assert!(subtrees.next().is_none(), "no subtree without a part");
+        let offsets = self.report.subtrees.iter().map(|subtree| subtree.range.offset);
+        assert!(offsets.is_sorted(), "subtrees are in the order of their offsets");
     }
 
     fn bytes(&self, part: Range) -> &[u8] {

@@ -1,8 +1,8 @@
 //! Tests with invalid messages, unknown processes and unusual topologies.
 
 use overlay_protocol::{
-    Config, Message, Notification, Operation, Overlay, Part, Place, Report, Request, Role, Task,
-    Team, Teams, Topology,
+    Config, Message, Notification, Operation, Overlay, Part, ProcessInfo, Report, Request, Role,
+    Task, Team, Teams, Topology,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId, Trace};
 use rand::SeedableRng;
@@ -16,15 +16,15 @@ const C: NodeId = NodeId(3);
 const E: NodeId = NodeId(5);
 
 fn process(me: NodeId, topology: Topology) -> Overlay {
-    let (heartbeat, patience) = (ms(500), ms(2_000));
-    let config = Config { me, active_limit: 100, queue_limit: 200, heartbeat, patience };
+    let (heartbeat, failure_timeout) = (ms(500), ms(2_000));
+    let config = Config { me, active_limit: 100, queue_limit: 200, heartbeat, failure_timeout };
     Overlay::new(config, topology, &mut StdRng::seed_from_u64(7))
 }
 
 fn task(operation: Operation) -> Task {
     let part = Part::whole(b"three short words"[..].into());
-    let (teams, budget, trace) = (Teams::BOTH, ms(1_000), Trace::default());
-    Task { operation, teams, detour: true, part, budget, trace }
+    let (teams, timeout, trace) = (Teams::BOTH, ms(1_000), Trace::default());
+    Task { operation, teams, detour: true, part, timeout, trace }
 }
 
 fn step(process: &mut Overlay, input: Input<Overlay>) -> Vec<Effect<Overlay>> {
@@ -34,39 +34,39 @@ fn step(process: &mut Overlay, input: Input<Overlay>) -> Vec<Effect<Overlay>> {
 }
 
 #[test]
-fn only_the_asked_process_can_answer_or_cancel() {
+fn responses_and_cancellations_from_other_processes_are_ignored() {
     let mut leader = process(A, Topology::two_hosts());
     let request = Request::Forward(RequestId(1), task(Operation::Process), Vec::new());
-    let questions = step(&mut leader, Input::Request(request)).into_iter().filter_map(|effect| {
-        let Effect::Send(to, Message::Question { request_id, .. }) = effect else { return None };
+    let sent = step(&mut leader, Input::Request(request)).into_iter().filter_map(|effect| {
+        let Effect::Send(to, Message::Request { request_id, .. }) = effect else { return None };
         Some((to, request_id))
     });
-    let asked: Vec<_> = questions.collect();
-    let [(B, of_b), (E, of_e)] = asked[..] else { panic!("{asked:?}") };
+    let subrequests: Vec<_> = sent.collect();
+    let [(B, of_b), (E, of_e)] = subrequests[..] else { panic!("{subrequests:?}") };
     let ignored = leader.view().totals.ignored;
-    let answer = |request_id| Message::Answer { request_id, outcome: Ok(Report::default()) };
+    let response = |request_id| Message::Response { request_id, outcome: Ok(Report::default()) };
     for (from, request_id) in [(B, of_e), (E, of_b), (C, of_b), (B, RequestId(of_b.0 ^ 1))] {
-        let effects = step(&mut leader, Input::Message(from, answer(request_id)));
+        let effects = step(&mut leader, Input::Message(from, response(request_id)));
         assert!(effects.is_empty(), "{from} {request_id:?}");
         assert!(step(&mut leader, Input::Message(from, Message::Cancel(RequestId(1)))).is_empty());
     }
     assert_eq!(leader.view().totals.ignored, ignored + 8);
     assert_eq!(leader.view().active, 1);
-    for (from, request_id) in asked {
-        step(&mut leader, Input::Message(from, answer(request_id)));
+    for (from, request_id) in subrequests {
+        step(&mut leader, Input::Message(from, response(request_id)));
     }
-    assert_eq!(leader.view().totals.answered, 1);
+    assert_eq!(leader.view().totals.completed, 1);
 }
 
 #[test]
 fn messages_from_unknown_processes_are_ignored() {
     let mut leader = process(A, Topology::two_hosts());
-    let question = Message::Question {
+    let request = Message::Request {
         request_id: RequestId(1),
         task: task(Operation::Process),
         hops: vec![NodeId(9)],
     };
-    for message in [question, Message::Heartbeat { hears_you: false }] {
+    for message in [request, Message::Heartbeat { two_way: false }] {
         assert!(step(&mut leader, Input::Message(NodeId(9), message)).is_empty());
     }
     assert!(step(&mut leader, Input::Unreachable(NodeId(9))).is_empty());
@@ -75,20 +75,20 @@ fn messages_from_unknown_processes_are_ignored() {
 
 #[test]
 fn team_leader_without_workers_reports_the_part_as_missing() {
-    let place = |name: &str, role, neighbours: &[NodeId]| Place {
+    let info = |name: &str, role, neighbours: &[NodeId]| ProcessInfo {
         name: name.into(),
         role,
         team: Team::Green,
         neighbours: neighbours.to_vec(),
     };
-    let leader = place("A", Role::Leader, &[B]);
-    let alone = place("B", Role::TeamLeader, &[A]);
-    let mut alone = process(B, Topology { places: [(A, leader), (B, alone)].into() });
+    let leader = info("A", Role::Leader, &[B]);
+    let alone = info("B", Role::TeamLeader, &[A]);
+    let mut alone = process(B, Topology { processes: [(A, leader), (B, alone)].into() });
     let task = task(Operation::WordCount);
     let range = task.part.range();
     let effects = step(&mut alone, Input::Request(Request::Forward(RequestId(1), task, vec![])));
     let names_part = |effect: &Effect<Overlay>| {
-        matches!(effect, Effect::Notify(Notification::Answered(_, report))
+        matches!(effect, Effect::Notify(Notification::Completed(_, report))
             if report.missing.len() == 1 && report.missing[0].part == Some(range))
     };
     assert!(effects.iter().any(names_part), "{effects:?}");

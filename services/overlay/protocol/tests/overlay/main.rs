@@ -1,10 +1,10 @@
 //! Simulation tests of the guarantees, with random faults and with scripts.
 
-mod audit;
+mod checker;
+mod edge_cases;
 mod requests;
 mod run;
-mod scenes;
-mod single;
+mod scenarios;
 
 use std::time::Duration;
 
@@ -26,10 +26,14 @@ fn assert_guarantees_with(profile: &FaultProfile) {
         run.run_with_faults();
         run.recover();
         run.assert_complete_results();
-        run.outcomes.into_iter().for_each(|(what, count)| *all.entry(what).or_default() += count);
+        run.outcomes
+            .into_iter()
+            .for_each(|(outcome, count)| *all.entry(outcome).or_default() += count);
     }
-    for what in ["whole", "incomplete", "detours", "refused", "expired", "left", "crashed"] {
-        assert!(all.get(what).is_some_and(|count| 10 < *count), "{what}: {all:?}");
+    for outcome in
+        ["complete", "incomplete", "detours", "rejected", "expired", "cancelled", "crashed"]
+    {
+        assert!(all.get(outcome).is_some_and(|count| 10 < *count), "{outcome}: {all:?}");
     }
 }
 
@@ -63,10 +67,12 @@ fn same_seed_produces_same_trace() {
 
 #[test]
 fn scripts_produce_expected_traces() {
-    simulator::script::run_scripts::<scenes::Scene<100, 200>>("tests/scripts/overlay");
+    simulator::script::run_scripts::<scenarios::OverlayScenario<100, 200>>("tests/scripts/overlay");
 }
 
 #[test]
 fn scripts_with_low_limits_produce_expected_traces() {
-    simulator::script::run_scripts::<scenes::Scene<1, 2>>("tests/scripts/overlay-crowded");
+    simulator::script::run_scripts::<scenarios::OverlayScenario<1, 2>>(
+        "tests/scripts/overlay-overload",
+    );
 }

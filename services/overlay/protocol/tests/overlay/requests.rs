@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use overlay_protocol::{
-    Operation, Part, Piece, Product, Range, Task, Team, Teams, Topology, WordCount,
+    Operation, Part, Range, SubtreeHash, Task, Team, Teams, Topology, WordCount, WorkResult,
 };
 use protocol::{NodeId, RequestId, Trace};
 use rand::Rng;
@@ -12,34 +12,44 @@ use rand::rngs::StdRng;
 use crate::ms;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ClientRequest {
     pub(crate) at: Duration,
     pub(crate) process: NodeId,
     pub(crate) request_id: RequestId,
     pub(crate) task: Task,
     pub(crate) hops: Vec<NodeId>,
     /// When the client cancels the request, if it does.
-    pub(crate) leaves: Option<Duration>,
+    pub(crate) cancels_at: Option<Duration>,
 }
 
 /// Returns random requests, most of them for the leader and some of them in bursts.
-pub(crate) fn exchange(count: u64, within: Duration, random: &mut StdRng) -> Vec<Asked> {
+pub(crate) fn random_requests(
+    count: u64,
+    within: Duration,
+    random: &mut StdRng,
+) -> Vec<ClientRequest> {
     let topology = Topology::two_hosts();
     let text = text(random);
     let mut at = Duration::ZERO;
-    let mut asked: Vec<Asked> = (0..count)
+    let mut request: Vec<ClientRequest> = (0..count)
         .map(|number| {
             if random.random_bool(0.4) {
                 at = random.random_range(Duration::ZERO..=within);
             }
-            draw(number, at, &topology, &text, random)
+            random_request(number, at, &topology, &text, random)
         })
         .collect();
-    asked.sort_by_key(|asked| asked.at);
-    asked
+    request.sort_by_key(|request| request.at);
+    request
 }
 
-fn draw(number: u64, at: Duration, topology: &Topology, text: &[u8], random: &mut StdRng) -> Asked {
+fn random_request(
+    number: u64,
+    at: Duration,
+    topology: &Topology,
+    text: &[u8],
+    random: &mut StdRng,
+) -> ClientRequest {
     let process = NodeId(if random.random_bool(0.7) { 1 } else { random.random_range(1..=6) });
     let operation = match random.random_range(0..5) {
         0 | 1 => Operation::Process,
@@ -52,7 +62,7 @@ fn draw(number: u64, at: Duration, topology: &Topology, text: &[u8], random: &mu
         2 if operation == Operation::Digest => random.random_range(0..100_000),
         _ => random.random_range(0..1_000),
     };
-    let budget = match random.random_range(0..8) {
+    let timeout = match random.random_range(0..8) {
         0 => random.random_range(Duration::ZERO..=ms(1)),
         1..=4 => ms(random.random_range(1..1_000)),
         _ => ms(random.random_range(1_000..3_000)),
@@ -65,11 +75,11 @@ fn draw(number: u64, at: Duration, topology: &Topology, text: &[u8], random: &mu
         teams: choices[random.random_range(0..choices.len())],
         detour: random.random_bool(0.7),
         part: Part::whole(text[text.len() - length..].to_vec().into()),
-        budget,
+        timeout,
         trace: Trace::default(),
     };
-    let leaves = random.random_bool(0.1).then(|| at + ms(random.random_range(0..500)));
-    Asked { at, process, request_id: RequestId(number), task, hops, leaves }
+    let cancels_at = random.random_bool(0.1).then(|| at + ms(random.random_range(0..500)));
+    ClientRequest { at, process, request_id: RequestId(number), task, hops, cancels_at }
 }
 
 /// Returns the teams that a client can request from a process.
@@ -92,9 +102,9 @@ fn text(random: &mut StdRng) -> Vec<u8> {
 }
 
 /// Returns the result of a worker.
-pub(crate) fn work(operation: Operation, part: &Part) -> Product {
+pub(crate) fn work(operation: Operation, part: &Part) -> WorkResult {
     match operation {
-        Operation::WordCount => Product::Count(count(&part.bytes)),
+        Operation::WordCount => WorkResult::Count(count(&part.bytes)),
         Operation::Process | Operation::Digest => {
             let half = part.bytes.len() / 2;
             let (left, right) = part.bytes.split_at(half);
@@ -103,8 +113,8 @@ pub(crate) fn work(operation: Operation, part: &Part) -> Product {
             let halves = [(first, left), (second, right)].into_iter();
             let halves = halves.filter(|(range, _)| part.bytes.is_empty() || range.length != 0);
             let halves = halves.skip(usize::from(part.bytes.is_empty()));
-            let piece = |(range, bytes)| Piece { range, value: value(range, bytes) };
-            Product::Pieces(halves.map(piece).collect())
+            let subtree = |(range, bytes)| SubtreeHash { range, value: value(range, bytes) };
+            WorkResult::Subtrees(halves.map(subtree).collect())
         }
     }
 }

@@ -11,16 +11,16 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use simulator::{FaultProfile, Simulator, Step};
 
-use crate::audit::audit;
+use crate::checker::check_report;
 use crate::ms;
-use crate::requests::{Asked, exchange, work};
+use crate::requests::{ClientRequest, random_requests, work};
 
 /// Duration of a run. Clients send requests for most of it.
 const DURATION: Duration = Duration::from_secs(5);
 /// The longest latency of all fault profiles.
-const STRAGGLER: Duration = Duration::from_secs(2);
-/// The longest time limit of a request.
-const BUDGET: Duration = Duration::from_secs(3);
+const MAX_LATENCY: Duration = Duration::from_secs(2);
+/// The longest timeout of a request.
+const MAX_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum clock drift, in thousandths.
 const DRIFT: u32 = 10;
 
@@ -30,8 +30,8 @@ pub(crate) struct Run {
     config: Config,
     profile: FaultProfile,
     /// Requests without an outcome.
-    open: BTreeMap<RequestId, Open>,
-    answers: BTreeMap<RequestId, Report>,
+    open: BTreeMap<RequestId, OpenRequest>,
+    responses: BTreeMap<RequestId, Report>,
     /// The longest time that each process may have been paused.
     paused_time: BTreeMap<NodeId, Duration>,
     seen: Duration,
@@ -40,11 +40,11 @@ pub(crate) struct Run {
     pub(crate) outcomes: Outcomes,
 }
 
-/// How often everything happened.
+/// How many requests had each outcome.
 pub(crate) type Outcomes = BTreeMap<&'static str, u64>;
 
-struct Open {
-    asked: Asked,
+struct OpenRequest {
+    request: ClientRequest,
     /// How long its process had been paused before.
     paused_time: Duration,
 }
@@ -54,13 +54,13 @@ impl Run {
     pub(crate) fn new(seed: u64, profile: FaultProfile) -> Self {
         let mut draw = Simulator::<Overlay>::new(seed, [], |_, _, _| unreachable!("no nodes"));
         let random = draw.random();
-        let hasty = random.random_bool(0.5);
+        let is_fast = random.random_bool(0.5);
         let config = Config {
             me: NodeId(1),
             active_limit: random.random_range(1..=6),
             queue_limit: random.random_range(0..=6),
-            heartbeat: ms(if hasty { 100 } else { 500 }),
-            patience: ms(if hasty { 400 } else { 2_000 }),
+            heartbeat: ms(if is_fast { 100 } else { 500 }),
+            failure_timeout: ms(if is_fast { 400 } else { 2_000 }),
         };
         let each = config.clone();
         let make = move |me, _, seed| {
@@ -74,7 +74,7 @@ impl Run {
             config,
             profile,
             open: BTreeMap::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             paused_time: (1..=6).map(|id| (NodeId(id), Duration::ZERO)).collect(),
             seen: Duration::ZERO,
             pauses: 0,
@@ -85,35 +85,36 @@ impl Run {
 
     /// Sends requests during the faults.
     pub(crate) fn run_with_faults(&mut self) {
-        for asked in exchange(40, DURATION - ms(500), self.simulator.random()) {
-            self.run_until(asked.at);
-            self.ask(asked);
+        for request in random_requests(40, DURATION - ms(500), self.simulator.random()) {
+            self.run_until(request.at);
+            self.send(request);
         }
         self.run_until(DURATION);
     }
 
-    /// Ends all faults and checks that all neighbours are found, all clients got an outcome, and no
+    /// Ends all faults and checks that all neighbours are up, all clients got an outcome, and no
     /// process has pending work.
     pub(crate) fn recover(&mut self) {
         self.simulator.heal();
-        // The last requests have time limits for a normal network.
-        let fair = FaultProfile {
+        // The last requests have timeouts for a normal network.
+        let healthy = FaultProfile {
             straggling: 0.0,
             latency: self.profile.latency.clone(),
             ..FaultProfile::calm()
         };
         self.simulator
-            .set_fault_profile(FaultProfile { repetition: self.profile.repetition, ..fair });
-        let found = DURATION + STRAGGLER + self.config.patience + 3 * self.config.heartbeat;
-        self.run_until(found);
+            .set_fault_profile(FaultProfile { repetition: self.profile.repetition, ..healthy });
+        let recovered_at =
+            DURATION + MAX_LATENCY + self.config.failure_timeout + 3 * self.config.heartbeat;
+        self.run_until(recovered_at);
         for (id, process) in self.simulator.nodes() {
             let view = process.view();
             assert!(view.neighbours.iter().all(|(_, alive)| *alive), "{id} lacks some: {view:?}");
         }
-        self.run_until(found.max(DURATION + BUDGET + STRAGGLER));
-        let gone = self.open.extract_if(.., |_, open| open.asked.leaves.is_some());
-        let gone = gone.count() as u64;
-        self.count("left", gone);
+        self.run_until(recovered_at.max(DURATION + MAX_TIMEOUT + MAX_LATENCY));
+        let cancelled = self.open.extract_if(.., |_, open| open.request.cancels_at.is_some());
+        let cancelled = cancelled.count() as u64;
+        self.count("cancelled", cancelled);
         assert!(self.open.is_empty(), "every connected client gets a response");
         for (id, process) in self.simulator.nodes() {
             let view = process.view();
@@ -123,15 +124,15 @@ impl Run {
 
     /// Checks that the leader returns a complete result.
     pub(crate) fn assert_complete_results(&mut self) {
-        let report = self.answer_to(Operation::Process);
+        let report = self.response_to(Operation::Process);
         let text = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed";
         assert_eq!((report.text.as_str(), report.visits.len()), (text, 6));
-        let report = self.answer_to(Operation::WordCount);
+        let report = self.response_to(Operation::WordCount);
         assert_eq!((report.count.words, report.visits.len()), (600, 6));
     }
 
     /// Sends another request to the leader and returns its complete result.
-    fn answer_to(&mut self, operation: Operation) -> Report {
+    fn response_to(&mut self, operation: Operation) -> Report {
         let request_id = RequestId(1_000 + operation as u64);
         let topology = Topology::two_hosts();
         let task = Task {
@@ -139,30 +140,37 @@ impl Run {
             teams: topology.served_by_default(NodeId(1)),
             detour: true,
             part: Part::whole("word ".repeat(600).into()),
-            budget: BUDGET,
+            timeout: MAX_TIMEOUT,
             trace: Trace::default(),
         };
         let at = self.simulator.now();
-        let asked = Asked { at, process: NodeId(1), request_id, task, hops: vec![], leaves: None };
-        self.ask(asked);
-        self.run_until(at + BUDGET);
-        let report = self.answers.remove(&request_id).expect("the leader answers");
+        let request = ClientRequest {
+            at,
+            process: NodeId(1),
+            request_id,
+            task,
+            hops: vec![],
+            cancels_at: None,
+        };
+        self.send(request);
+        self.run_until(at + MAX_TIMEOUT);
+        let report = self.responses.remove(&request_id).expect("the leader responds");
         assert_eq!((&report.missing[..], &report.detours[..]), (&[][..], &[][..]));
         report
     }
 
-    fn ask(&mut self, asked: Asked) {
+    fn send(&mut self, request: ClientRequest) {
         // The client cannot connect.
-        if !self.simulator.is_up(asked.process) {
+        if !self.simulator.is_up(request.process) {
             return;
         }
-        let Asked { process, request_id, task, hops, leaves, .. } = asked.clone();
+        let ClientRequest { process, request_id, task, hops, cancels_at, .. } = request.clone();
         self.simulator.request(process, Request::Forward(request_id, task, hops));
-        if let Some(leaves) = leaves {
-            self.simulator.request_at(leaves, process, Request::Cancel(request_id));
+        if let Some(cancels_at) = cancels_at {
+            self.simulator.request_at(cancels_at, process, Request::Cancel(request_id));
         }
         let paused_time = self.paused_time[&process];
-        self.open.insert(request_id, Open { asked, paused_time });
+        self.open.insert(request_id, OpenRequest { request, paused_time });
     }
 
     fn run_until(&mut self, until: Duration) {
@@ -173,7 +181,7 @@ impl Run {
         self.update_pause_times(until);
     }
 
-    /// Adds up pauses, because a paused process answers late.
+    /// Adds up pauses, because a paused process responds late.
     fn update_pause_times(&mut self, now: Duration) {
         let pauses = self.simulator.counts().pauses;
         for (id, paused_time) in &mut self.paused_time {
@@ -186,39 +194,39 @@ impl Run {
         (self.seen, self.pauses, self.paused) = (now, pauses, paused.collect());
     }
 
-    fn count(&mut self, what: &'static str, number: u64) {
-        *self.outcomes.entry(what).or_default() += number;
+    fn count(&mut self, outcome: &'static str, number: u64) {
+        *self.outcomes.entry(outcome).or_default() += number;
     }
 
-    /// Checks that the limits are kept, and that requests wait or are refused only at them.
+    /// Checks that the limits are kept, and that requests wait or are rejected only at them.
     fn check_limits(&self, step: &Step<Overlay>) {
         let Some(process) = self.simulator.node(step.node) else { return };
         let view = process.view();
         let View { active, active_limit, queued, queue_limit, .. } = view;
         assert!(active <= active_limit && queued <= queue_limit, "{view:?}");
         assert!(queued == 0 || active == active_limit, "{view:?}");
-        let has_refused = step
+        let has_rejected = step
             .notifications
             .iter()
-            .any(|notification| matches!(notification, Notification::Refused(..)));
-        assert!(!has_refused || (active, queued) == (active_limit, queue_limit), "{view:?}");
+            .any(|notification| matches!(notification, Notification::Rejected(..)));
+        assert!(!has_rejected || (active, queued) == (active_limit, queue_limit), "{view:?}");
     }
 
     fn react(&mut self, step: Step<Overlay>) {
         self.check_limits(&step);
         for notification in step.notifications {
             match notification {
-                Notification::Answered(request_id, report) => {
-                    let asked = self.end(request_id, step.now);
+                Notification::Completed(request_id, report) => {
+                    let request = self.end(request_id, step.now);
                     let topology = Topology::two_hosts();
-                    audit(&topology, asked.process, &asked.task, &asked.hops, &report);
-                    let is_whole = report.missing.is_empty();
-                    self.count(if is_whole { "whole" } else { "incomplete" }, 1);
+                    check_report(&topology, request.process, &request.task, &request.hops, &report);
+                    let is_complete = report.missing.is_empty();
+                    self.count(if is_complete { "complete" } else { "incomplete" }, 1);
                     self.count("detours", report.detours.len() as u64);
-                    self.answers.insert(request_id, report);
+                    self.responses.insert(request_id, report);
                 }
-                Notification::Refused(request_id, _) => {
-                    self.count("refused", 1);
+                Notification::Rejected(request_id, _) => {
+                    self.count("rejected", 1);
                     self.end(request_id, step.now);
                 }
                 Notification::Expired(request_id) => {
@@ -232,21 +240,21 @@ impl Run {
             }
         }
         if step.crashed {
-            let lost = self.open.extract_if(.., |_, open| open.asked.process == step.node);
+            let lost = self.open.extract_if(.., |_, open| open.request.process == step.node);
             let lost = lost.count() as u64;
             self.count("crashed", lost);
         }
     }
 
     /// Checks that a client got one outcome in time. Returns its request.
-    fn end(&mut self, request_id: RequestId, now: Duration) -> Asked {
+    fn end(&mut self, request_id: RequestId, now: Duration) -> ClientRequest {
         let open = self.open.remove(&request_id).expect("a request gets only one response");
-        let Open { asked, paused_time, .. } = open;
-        let paused_time = self.paused_time[&asked.process] - paused_time;
-        let budget = asked.task.budget;
-        let due = asked.at + budget + budget / 1_000 * DRIFT + paused_time;
+        let OpenRequest { request, paused_time, .. } = open;
+        let paused_time = self.paused_time[&request.process] - paused_time;
+        let timeout = request.task.timeout;
+        let due = request.at + timeout + timeout / 1_000 * DRIFT + paused_time;
         assert!(now <= due, "the response to {request_id:?} is {:?} late", now - due);
-        asked
+        request
     }
 
     /// Simulates the time that a worker needs. Some never finish.
@@ -256,8 +264,12 @@ impl Run {
             return;
         }
         let slow = random.random_bool(0.2);
-        let takes = ms(random.random_range(0..if slow { 1_000 } else { 50 }));
-        let product = work(operation, part);
-        self.simulator.request_at(self.seen + takes, node, Request::Worked(request_id, product));
+        let duration = ms(random.random_range(0..if slow { 1_000 } else { 50 }));
+        let result = work(operation, part);
+        self.simulator.request_at(
+            self.seen + duration,
+            node,
+            Request::WorkDone(request_id, result),
+        );
     }
 }
