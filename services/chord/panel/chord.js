@@ -1,7 +1,7 @@
 // Draws the Chord ring to scale: each node at its position, its key range as an arc, the fingers of
 // the selected node as chords, and the path of a lookup hop by hop.
 
-import { angle, arc, bent, fingers, point, ring, spread } from "./circle.js";
+import { angle, arc, bent, fingers, point, ring, spread } from "./layout.js";
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
 import { count, cut, short, some, span } from "/page/format.js";
@@ -15,53 +15,53 @@ export class Drawing {
   constructor(app) {
     this.app = app;
     this.flights = new Flights();
-    this.under = svg("g");
+    this.background = svg("g");
     this.arcs = svg("g.arcs");
     this.fingerLayer = svg("g.fingers");
     this.pathLayer = svg("g.lookup");
-    this.tokens = svg("g");
+    this.glyphs = svg("g");
     this.labels = svg("g", { "aria-hidden": "true" });
     this.picture = svg(
       "svg.picture#chord-circle",
       { role: "group", "aria-label": "Chord nodes; arrow keys move between them" },
-      this.under,
+      this.background,
       this.arcs,
       this.fingerLayer,
       this.pathLayer,
       this.labels,
       this.flights.layer,
-      this.tokens,
+      this.glyphs,
     );
     this.frame = element("div.frame", this.picture);
     this.keyed = new Keyed(
-      this.tokens,
+      this.glyphs,
       (_key, { node }) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: this.radius,
           label: false,
         }),
-      (token, member) => {
-        token.place(member.spot);
-        token.update(member.node, app.now, app.chosen === member.node.key);
+      (glyph, member) => {
+        glyph.place(member.position);
+        glyph.update(member.node, app.now, app.chosen === member.node.key);
       },
       leave,
     );
     this.keyedArcs = new Keyed(
       this.arcs,
       () => svg("path", svg("title")),
-      (made, item) => this.drawArc(made, item),
+      (entry, item) => this.drawArc(entry, item),
     );
     this.keyedLabels = new Keyed(
       this.labels,
       () => {
         const parts = {
-          dot: svg("circle.place-dot", { r: 3.5 }),
+          dot: svg("circle.node-dot", { r: 3.5 }),
           stem: svg("line.stem"),
-          words: svg("text.token-role", { "text-anchor": "middle", dy: "0.35em" }),
+          caption: svg("text.token-role", { "text-anchor": "middle", dy: "0.35em" }),
         };
-        return { node: svg("g", parts.stem, parts.dot, parts.words), ...parts };
+        return { node: svg("g", parts.stem, parts.dot, parts.caption), ...parts };
       },
-      (made, item) => this.drawLabel(made, item),
+      (entry, item) => this.drawLabel(entry, item),
     );
     walk(this.picture, () => [...this.keyed.elements.values()]);
     this.rows = element("tbody#chord-table");
@@ -88,38 +88,38 @@ export class Drawing {
     );
   }
 
-  lay(circle, width) {
+  layOut(layout, width) {
     const size = unit();
-    this.side_ = Math.min(width, size * 44);
-    this.middle = this.side_ / 2;
-    this.radius = size * (circle.members.length > 16 ? 1.1 : 1.35);
-    const crowded = circle.members.length > 16;
-    const narrow = this.side_ < size * 28;
+    this.side = Math.min(width, size * 44);
+    this.middle = this.side / 2;
+    this.radius = size * (layout.members.length > 16 ? 1.1 : 1.35);
+    const crowded = layout.members.length > 16;
+    const narrow = this.side < size * 28;
     const beside = narrow ? 0.9 : 1.5;
     this.rim = Math.max(40, this.middle - size * (crowded ? 6 : narrow ? 7.1 : 7.8));
     const out = this.rim + this.radius + size * (crowded ? 2.6 : 1.1);
-    const turns = spread(
-      circle.members.map((each) => each.angle),
+    const thetas = spread(
+      layout.members.map((each) => each.angle),
       (this.radius * 2 + size * 0.5) / out,
     );
-    circle.members.forEach((member, at) => {
-      member.turn = turns[at];
-      member.spot = point(this.middle, out, turns[at]);
+    layout.members.forEach((member, at) => {
+      member.theta = thetas[at];
+      member.position = point(this.middle, out, thetas[at]);
       member.dot = point(this.middle, this.rim, member.angle);
-      const away = this.radius + size * (1 + beside * Math.abs(Math.sin(turns[at])));
-      member.label = point(this.middle, out + away, turns[at]);
+      const away = this.radius + size * (1 + beside * Math.abs(Math.sin(thetas[at])));
+      member.label = point(this.middle, out + away, thetas[at]);
     });
     set(this.picture, {
-      viewBox: `0 0 ${this.side_} ${this.side_}`,
-      width: this.side_,
-      height: this.side_,
+      viewBox: `0 0 ${this.side} ${this.side}`,
+      width: this.side,
+      height: this.side,
     });
-    const ticks = circle.bits <= 6 ? 2 ** circle.bits : 64;
+    const ticks = layout.bits <= 6 ? 2 ** layout.bits : 64;
     const marks = Array.from({ length: ticks }, (_, at) => {
-      const turn = (at / ticks) * 2 * Math.PI;
+      const theta = (at / ticks) * 2 * Math.PI;
       const [a, b] = [
-        point(this.middle, this.rim - 9, turn),
-        point(this.middle, this.rim - (at % (ticks / 4) === 0 ? 17 : 13), turn),
+        point(this.middle, this.rim - 9, theta),
+        point(this.middle, this.rim - (at % (ticks / 4) === 0 ? 17 : 13), theta),
       ];
       return svg("line.tick", { x1: a.x, y1: a.y, x2: b.x, y2: b.y });
     });
@@ -129,8 +129,8 @@ export class Drawing {
       const at = point(this.middle, this.rim - 17 - size * 0.8, (quarter / 2) * Math.PI);
       return svg("text.log-head", { ...at, ...centred }, name);
     });
-    const power = String(circle.bits).replace(/\d/g, (digit) => "⁰¹²³⁴⁵⁶⁷⁸⁹"[digit]);
-    this.under.replaceChildren(
+    const power = String(layout.bits).replace(/\d/g, (digit) => "⁰¹²³⁴⁵⁶⁷⁸⁹"[digit]);
+    this.background.replaceChildren(
       svg("circle.rim", { cx: this.middle, cy: this.middle, r: this.rim }),
       ...marks,
       ...named,
@@ -144,29 +144,29 @@ export class Drawing {
     const width = widthOf(this.frame);
     if (width === 0) return;
     if (app.state.nodes !== this.shown || width !== this.width || unit() !== this.size) {
-      const circle = ring(nodes);
-      const places = circle.members.map((each) => `${each.node.key} ${each.at}`).join();
-      const key = `${width} ${unit()} ${circle.bits} ${places}`;
-      if (key !== this.laid) {
-        this.laid = key;
+      const layout = ring(nodes);
+      const ids = layout.members.map((each) => `${each.node.key} ${each.at}`).join();
+      const key = `${width} ${unit()} ${layout.bits} ${ids}`;
+      if (key !== this.layoutKey) {
+        this.layoutKey = key;
         const before = this.radius;
-        this.lay(circle, width);
+        this.layOut(layout, width);
         // Node symbols keep the size from their creation.
         if (this.radius !== before) this.keyed.reset();
-        this.placed = false;
+        this.isPathDrawn = false;
       } else {
-        for (const each of circle.members) {
-          const { turn, spot, dot, label } = this.spots.get(each.node.key);
-          Object.assign(each, { turn, spot, dot, label });
+        for (const each of layout.members) {
+          const { theta, position, dot, label } = this.positions.get(each.node.key);
+          Object.assign(each, { theta, position, dot, label });
         }
       }
-      this.spots = new Map(circle.members.map((each) => [each.node.key, each]));
-      this.byPlace = new Map(circle.members.map((each) => [each.at, each]));
-      Object.assign(this, { circle, shown: app.state.nodes, width, size: unit() });
-      this.keyedRows.show(circle.members.map((each) => [each.node.key, { member: each, circle }]));
+      this.positions = new Map(layout.members.map((each) => [each.node.key, each]));
+      this.byId = new Map(layout.members.map((each) => [each.at, each]));
+      Object.assign(this, { layout, shown: app.state.nodes, width, size: unit() });
+      this.keyedRows.show(layout.members.map((each) => [each.node.key, { member: each, layout }]));
     }
-    if (!this.placed) this.drawPath(false);
-    const { members } = this.circle;
+    if (!this.isPathDrawn) this.drawPath(false);
+    const { members } = this.layout;
     this.keyedArcs.show(
       members
         .filter((each) => each.from !== null)
@@ -180,36 +180,41 @@ export class Drawing {
     enter(this.keyed.elements.values());
     this.drawFingers(members.find((each) => each.node.key === app.chosen));
     if (jumped) this.flights.clear();
-    this.react(app.state, jumped);
+    this.showLatestLookup(app.state, jumped);
   }
 
-  drawArc(made, { member, at, chosen }) {
+  drawArc(entry, { member, at, chosen }) {
     const key = `${member.after} ${member.at} ${this.rim} ${chosen} ${at % 2} ${member.node.health}`;
-    if (made.key === key) return;
-    made.key = key;
+    if (entry.key === key) return;
+    entry.key = key;
     const kind =
       member.node.health === "unreachable"
         ? "arc lost"
         : chosen
           ? "arc chosen"
           : `arc arc-${at % 2}`;
-    set(made, { class: kind, d: arc(this.middle, this.rim, member.from, member.angle) });
+    set(entry, { class: kind, d: arc(this.middle, this.rim, member.from, member.angle) });
     setText(
-      made.firstChild,
+      entry.firstChild,
       `Node ${member.node.name} owns the ids after ${member.after} up to ${member.at}`,
     );
   }
 
-  drawLabel(made, member) {
-    if (made.member === member && made.spot === member.spot) return;
-    Object.assign(made, { member, spot: member.spot });
-    set(made.dot, { cx: member.dot.x, cy: member.dot.y });
-    set(made.stem, { x1: member.dot.x, y1: member.dot.y, x2: member.spot.x, y2: member.spot.y });
-    set(made.words, { x: member.label.x, y: member.label.y });
+  drawLabel(entry, member) {
+    if (entry.member === member && entry.position === member.position) return;
+    Object.assign(entry, { member, position: member.position });
+    set(entry.dot, { cx: member.dot.x, cy: member.dot.y });
+    set(entry.stem, {
+      x1: member.dot.x,
+      y1: member.dot.y,
+      x2: member.position.x,
+      y2: member.position.y,
+    });
+    set(entry.caption, { x: member.label.x, y: member.label.y });
     const phase = text(member.view.phase);
     setText(
-      made.words,
-      this.circle?.members.length > 16
+      entry.caption,
+      this.layout?.members.length > 16
         ? ""
         : member.node.view === null
           ? ""
@@ -220,14 +225,14 @@ export class Drawing {
   }
 
   drawFingers(member) {
-    if (member?.node === this.fingered && member?.spot === this.fingerSpot) return;
-    Object.assign(this, { fingered: member?.node, fingerSpot: member?.spot });
+    if (member?.node === this.fingersOf && member?.position === this.fingersPosition) return;
+    Object.assign(this, { fingersOf: member?.node, fingersPosition: member?.position });
     if (!member) {
       this.fingerLayer.replaceChildren();
       return;
     }
     const line = (at, kind, name) => {
-      const to = angle(at, this.circle.bits);
+      const to = angle(at, this.layout.bits);
       const d = bent(this.middle, this.rim, member.angle, to);
       return svg(kind, { d }, svg("title", `${name} node ${at}`));
     };
@@ -236,22 +241,22 @@ export class Drawing {
         .map((each) => place(record(each).id))
         .filter((at) => at !== null)
         .map((at) => line(at, kind, name));
-    const { successors, predecessor, lost } = member.view;
+    const { successors, predecessor, suspected } = member.view;
     this.fingerLayer.replaceChildren(
-      ...fingers(member).map(({ at, first, many }) =>
-        line(at, "path.finger", `finger ${first}${many > 1 ? `–${first + many - 1}` : ""}:`),
+      ...fingers(member).map(({ at, first, length }) =>
+        line(at, "path.finger", `finger ${first}${length > 1 ? `–${first + length - 1}` : ""}:`),
       ),
       ...lines(list(successors).slice(0, 1), "path.finger.successor", "successor:"),
       ...lines([predecessor], "path.finger.predecessor", "predecessor:"),
-      ...lines(list(lost), "path.finger.lost", "suspects"),
+      ...lines(list(suspected), "path.finger.lost", "suspects"),
     );
   }
 
   /** Draws the latest lookup of any user. */
-  react(state, jumped) {
-    if (this.acted === state.actions) return;
-    const known = new Set(this.acted ?? state.actions);
-    this.acted = state.actions;
+  showLatestLookup(state, jumped) {
+    if (this.seenActions === state.actions) return;
+    const known = new Set(this.seenActions ?? state.actions);
+    this.seenActions = state.actions;
     if (jumped) return;
     const isLookup = (action) => action.system === "chord" && list(action.answer.path).length > 0;
     const latest = state.actions.findLast((action) => !known.has(action) && isLookup(action));
@@ -259,47 +264,47 @@ export class Drawing {
   }
 
   /** Draws the path of a lookup from the response of a command. */
-  showLookup(answer) {
-    const path = list(answer.path).map(record).slice(0, 64);
+  showLookup(response) {
+    const path = list(response.path).map(record).slice(0, 64);
     this.flights.clear();
     this.hops.replaceChildren(
       ...path.map((hop, at) =>
         element(
           "li",
-          { "data-hop": at, "data-answered": hop.answered !== false ? "yes" : "no" },
+          { "data-hop": at, "data-responded": hop.responded !== false ? "yes" : "no" },
           element("b", short(text(hop.id, "?"), 22)),
           ` ${cut(text(hop.reason), 60)}`,
           element(
             "span.soft.numbers",
-            hop.answered === false
-              ? " did not answer"
-              : typeof hop.took_us === "number"
-                ? ` ${span(hop.took_us)}`
+            hop.responded === false
+              ? " did not respond"
+              : typeof hop.latency_us === "number"
+                ? ` ${span(hop.latency_us)}`
                 : "",
           ),
         ),
       ),
     );
-    Object.assign(this, { answer, hopsOf: path });
+    Object.assign(this, { response, lookupPath: path });
     this.drawPath(true);
   }
 
   /** Draws the last lookup at the current positions; `moving` animates it. */
   drawPath(moving) {
-    if (!this.circle) return;
-    this.placed = true;
-    if (!this.answer) return;
-    const { answer, hopsOf: path } = this;
+    if (!this.layout) return;
+    this.isPathDrawn = true;
+    if (!this.response) return;
+    const { response, lookupPath: path } = this;
     this.flights.clear();
-    const where = path.map((hop) => this.byPlace.get(place(hop.id))?.dot);
-    const at = place(answer.id);
-    const goal = at === null ? null : point(this.middle, this.rim, angle(at, this.circle.bits));
+    const where = path.map((hop) => this.byId.get(place(hop.id))?.dot);
+    const at = place(response.id);
+    const target = at === null ? null : point(this.middle, this.rim, angle(at, this.layout.bits));
     const drawn = [];
     for (let step = 1; step < where.length; step += 1) {
       const [from, to] = [where[step - 1], where[step]];
       if (!from || !to || from === to) continue;
       const line = svg("line", {
-        class: path[step].answered === false ? "hop hop-lost" : "hop",
+        class: path[step].responded === false ? "hop hop-lost" : "hop",
         x1: from.x,
         y1: from.y,
         x2: to.x,
@@ -319,11 +324,11 @@ export class Drawing {
         done: () => line.setAttribute("visibility", "visible"),
       });
     }
-    if (goal)
+    if (target)
       drawn.push(
         svg(
-          "g.key-place",
-          { transform: `translate(${goal.x} ${goal.y}) scale(${this.size / 15})` },
+          "g.key-marker",
+          { transform: `translate(${target.x} ${target.y}) scale(${this.size / 15})` },
           svg("path", { d: "M0-8 8 0 0 8-8 0Z" }),
           svg("title", `id of the key: ${at}`),
         ),
@@ -348,27 +353,27 @@ function row(key, app) {
   return { node: element("tr", element("td", button), Object.values(cells)), ...parts };
 }
 
-function drawRow(made, { member }) {
-  if (made.member === member.node) return;
-  made.member = member.node;
+function drawRow(entry, { member }) {
+  if (entry.member === member.node) return;
+  entry.member = member.node;
   const { view } = member;
-  setText(made.button, short(member.node.name, 12));
-  set(made.node, { "data-health": member.node.health });
+  setText(entry.button, short(member.node.name, 12));
+  set(entry.node, { "data-health": member.node.health });
   setText(
-    made.range,
+    entry.range,
     member.after === null
       ? "–"
       : `(${short(String(member.after), 9)}, ${short(String(member.at), 9)}]`,
   );
-  setText(made.keys, count(clamp(number(view.keys), 0, Number.MAX_SAFE_INTEGER)));
+  setText(entry.keys, count(clamp(number(view.keys), 0, Number.MAX_SAFE_INTEGER)));
   setText(
-    made.next,
+    entry.next,
     list(view.successors)
       .slice(0, 4)
       .map((each) => short(record(each).id, 9))
       .join(" ") || "–",
   );
-  setText(made.before, view.predecessor ? short(record(view.predecessor).id, 9) : "–");
+  setText(entry.before, view.predecessor ? short(record(view.predecessor).id, 9) : "–");
 }
 
 function legend() {

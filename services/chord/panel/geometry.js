@@ -2,19 +2,19 @@
 
 import { byName, list, number, place, record } from "/page/values.js";
 
-const FINE = 1n << 48n;
+const RESOLUTION = 1n << 48n;
 
 /** The angle of a position on a ring of 2^bits, in radians, 0 at the top. */
 export function angle(at, bits) {
   const size = 1n << BigInt(Math.min(64, Math.max(1, Math.round(number(bits, 64)))));
-  const parts = Number(((at % size) * FINE) / size);
-  return (parts / Number(FINE)) * 2 * Math.PI;
+  const parts = Number(((at % size) * RESOLUTION) / size);
+  return (parts / Number(RESOLUTION)) * 2 * Math.PI;
 }
 
 /** The point at an angle and a radius around a centre. */
-export const point = (centre, radius, turn) => ({
-  x: centre + Math.sin(turn) * radius,
-  y: centre - Math.cos(turn) * radius,
+export const point = (centre, radius, theta) => ({
+  x: centre + Math.sin(theta) * radius,
+  y: centre - Math.cos(theta) * radius,
 });
 
 /** An SVG arc, clockwise from one angle to another; a full circle when they are equal. */
@@ -41,33 +41,33 @@ export function bent(centre, radius, from, to) {
   return `M${a.x} ${a.y}Q${x + (centre - x) * pull} ${y + (centre - y) * pull} ${b.x} ${b.y}`;
 }
 
-/** Moves angles apart to a distance of at least `least`, and keeps their order. */
-export function spread(angles, least) {
-  const many = angles.length;
-  const order = angles.map((turn, index) => ({ turn, index })).sort((a, b) => a.turn - b.turn);
-  const gap = Math.min(least, (2 * Math.PI * 0.98) / Math.max(1, many));
+/** Moves angles apart to a distance of at minGap `minGap`, and keeps their order. */
+export function spread(angles, minGap) {
+  const total = angles.length;
+  const order = angles.map((theta, index) => ({ theta, index })).sort((a, b) => a.theta - b.theta);
+  const gap = Math.min(minGap, (2 * Math.PI * 0.98) / Math.max(1, total));
   for (let round = 0; round < 60; round += 1) {
     let moved = false;
-    for (let at = 0; at < many && many > 1; at += 1) {
-      const [one, other] = [order[at], order[(at + 1) % many]];
-      const apart = other.turn - one.turn + (at + 1 === many ? 2 * Math.PI : 0);
+    for (let at = 0; at < total && total > 1; at += 1) {
+      const [one, other] = [order[at], order[(at + 1) % total]];
+      const apart = other.theta - one.theta + (at + 1 === total ? 2 * Math.PI : 0);
       if (apart < gap - 1e-6) {
         const push = (gap - apart) / 2;
-        one.turn -= push;
-        other.turn += push;
+        one.theta -= push;
+        other.theta += push;
         moved = true;
       }
     }
     if (!moved) break;
   }
-  const out = Array.from({ length: many });
-  for (const each of order) out[each.index] = each.turn;
+  const out = Array.from({ length: total });
+  for (const each of order) out[each.index] = each.theta;
   return out;
 }
 
 /** The nodes of the ring in order, with position, angle, key range and fingers. */
 export function ring(nodes) {
-  const bits = nodes.reduce((most, node) => Math.max(most, number(record(node.view).bits)), 0);
+  const bits = nodes.reduce((max, node) => Math.max(max, number(record(node.view).bits)), 0);
   const members = [];
   for (const node of nodes) {
     const view = record(node.view);
@@ -75,7 +75,7 @@ export function ring(nodes) {
     if (at === null) continue;
     members.push({ node, at, view });
   }
-  const widest = members.reduce((most, each) => (each.at > most ? each.at : most), 0n);
+  const widest = members.reduce((max, each) => (each.at > max ? each.at : max), 0n);
   const size = Math.min(
     64,
     bits > 0 ? Math.max(bits, widest.toString(2).length) : widest.toString(2).length,
@@ -90,13 +90,13 @@ export function ring(nodes) {
   return { bits: size, members };
 }
 
-/** The fingers of a member: [position, first index, count]. Malformed ones are dropped. */
+/** The fingers of a member, as runs: the id, the first index and the length. Malformed ones are dropped. */
 export function fingers(member) {
   return list(member.view.fingers)
-    .filter(Array.isArray)
-    .map(([first, many, peer]) => ({
-      first: number(first),
-      many: number(many, 1),
+    .map(record)
+    .map(({ index, count, peer }) => ({
+      first: number(index),
+      length: number(count, 1),
       at: place(record(peer).id),
     }))
     .filter((each) => each.at !== null && each.at !== member.at);

@@ -1,13 +1,13 @@
 //! The guarantees of the ring, checked on the views of its nodes.
 //!
 //! A changing ring passes through states that are not guaranteed, and the views are not from the
-//! same moment. So the ring is judged only when it is stable: for a minute no node has joined,
+//! same moment. So the ring is checked only when it is stable: for a minute no node has joined,
 //! left, restarted, become reachable or unreachable, or changed its neighbours; no fault is
 //! injected; every neighbour that a node names is observed; and no node suspects another one (a
 //! partitioned network has two correct rings). Each member must also have shown a new view since,
-//! which proves that it is alive.
+//! which shows that it is alive.
 //!
-//! Fingers are not judged, and neither is a ring that is only partly observed.
+//! Fingers are not checked, and neither is a ring that is only partly observed.
 
 #[cfg(test)]
 mod tests;
@@ -15,21 +15,21 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chord_protocol::Audit;
+use chord_protocol::Invariants;
 use command::checks::{Changes, Checks, Observation, Processes, Time, Verdict, clock};
 
 use self::view::{Phase, View};
 
 /// Milliseconds without a change after which a ring counts as stable. With the default settings a
-/// ring stabilises 120 times and counts its members six times in it.
-const REST_MS: u64 = 60_000;
+/// ring stabilizes 120 times and counts its members six times in it.
+const STABLE_MS: u64 = 60_000;
 
 /// The last observation of a process. All times are [`Time::steady`].
 #[derive(Debug, Default)]
 struct Node {
     view: Option<View>,
     reachable: bool,
-    broken: bool,
+    faulty: bool,
     seen: u64,
     load_changed: u64,
 }
@@ -38,36 +38,36 @@ struct Node {
 pub(crate) struct ChordChecks {
     nodes: BTreeMap<String, Node>,
     last_change: Time,
-    /// Whether there were observations since the last judgement.
+    /// Whether there were observations since the last check.
     has_new_observations: bool,
     one_ring: Verdict,
-    own_places: Verdict,
+    own_interval: Verdict,
     one_owner: Verdict,
-    counted: Verdict,
+    member_count: Verdict,
 }
 
 impl Default for ChordChecks {
     fn default() -> Self {
-        let rest = format!("After {} s without changes", REST_MS.div_ceil(1_000));
+        let stable = format!("After {} s without changes", STABLE_MS.div_ceil(1_000));
         Self {
             nodes: BTreeMap::new(),
             last_change: Time::default(),
             has_new_observations: false,
             one_ring: Verdict::new(
                 "chord/one-ring",
-                format!("{rest}, the successors form one ring in order, with every member"),
+                format!("{stable}, the successors form one ring in order, with every member"),
             ),
-            own_places: Verdict::new(
-                "chord/own-places",
+            own_interval: Verdict::new(
+                "chord/own-interval",
                 "A node is responsible only for the ids after its predecessor, up to its own id",
             ),
             one_owner: Verdict::new(
                 "chord/one-owner",
-                format!("{rest}, exactly one node is responsible for each id"),
+                format!("{stable}, exactly one node is responsible for each id"),
             ),
-            counted: Verdict::new(
-                "chord/counted",
-                format!("{rest}, every node knows the right number of members"),
+            member_count: Verdict::new(
+                "chord/member-count",
+                format!("{stable}, every node knows the right number of members"),
             ),
         }
     }
@@ -75,8 +75,8 @@ impl Default for ChordChecks {
 
 impl Checks for ChordChecks {
     fn verdicts(&mut self) -> Vec<&mut Verdict> {
-        let Self { one_ring, own_places, one_owner, counted, .. } = self;
-        vec![one_ring, own_places, one_owner, counted]
+        let Self { one_ring, own_interval, one_owner, member_count, .. } = self;
+        vec![one_ring, own_interval, one_owner, member_count]
     }
 
     fn forget(&mut self, time: Time, key: &str) {
@@ -92,7 +92,7 @@ impl Checks for ChordChecks {
     fn observe(&mut self, time: Time, seen: &Observation, changes: Changes, _: &Processes) {
         let Time { at, steady } = time;
         let node = self.nodes.entry(seen.key.to_owned()).or_default();
-        (node.reachable, node.broken) = (seen.reachable, seen.faulty);
+        (node.reachable, node.faulty) = (seen.reachable, seen.faulty);
         let mut changed = changes.process || changes.condition;
         if changes.process {
             node.view = None;
@@ -108,7 +108,7 @@ impl Checks for ChordChecks {
             node.seen = steady;
             self.has_new_observations = true;
             if let Some(view) = &view {
-                self.own_places.judge(at, view.interval_violation());
+                self.own_interval.judge(at, view.interval_violation());
             }
             node.view = view;
         }
@@ -119,15 +119,16 @@ impl Checks for ChordChecks {
 
     fn tick(&mut self, time: Time, _: &Processes) {
         let Time { at, steady } = time;
-        let rests = |since: u64| since.saturating_add(REST_MS) <= steady;
-        if !self.has_new_observations || !rests(self.last_change.steady) {
+        let is_stable_since = |since: u64| since.saturating_add(STABLE_MS) <= steady;
+        if !self.has_new_observations || !is_stable_since(self.last_change.steady) {
             return;
         }
         self.has_new_observations = false;
         let live = || self.nodes.values().filter(|node| node.reachable);
         let phase = |node: &Node| node.view.as_ref().map(|view| view.topology.phase);
-        let moves = |node: &Node| matches!(phase(node), Some(Phase::Joining | Phase::Leaving));
-        if self.nodes.values().any(|node| node.broken) || live().any(moves) {
+        let is_joining_or_leaving =
+            |node: &Node| matches!(phase(node), Some(Phase::Joining | Phase::Leaving));
+        if self.nodes.values().any(|node| node.faulty) || live().any(is_joining_or_leaving) {
             return;
         }
         let members = || live().filter(|node| phase(node) == Some(Phase::Member));
@@ -135,24 +136,25 @@ impl Checks for ChordChecks {
         if !is_complete(&views) {
             return;
         }
-        let audit = Audit::new(views[0].topology.circle, views.iter().map(|view| view.member()));
+        let invariants =
+            Invariants::new(views[0].topology.id_space, views.iter().map(|view| view.member()));
         let are_alive = members().all(|node| self.last_change.steady < node.seen);
-        // A member does not answer while its keys are still arriving.
+        // A member does not serve its interval while its keys are still arriving.
         let is_loading = views.iter().any(|view| view.topology.ready.is_none());
-        let has_keys = !is_loading || members().all(|node| rests(node.load_changed));
+        let has_keys = !is_loading || members().all(|node| is_stable_since(node.load_changed));
         let since = clock(self.last_change.at);
-        let judge = |verdict: &mut Verdict, wrong: Vec<String>, is_certain: bool| {
-            if wrong.is_empty() || is_certain {
-                let evidence = |wrong| format!("{wrong} (no changes since {since})");
-                verdict.judge(at, wrong.into_iter().map(evidence));
+        let check = |verdict: &mut Verdict, violations: Vec<String>, is_certain: bool| {
+            if violations.is_empty() || is_certain {
+                let evidence = |violation| format!("{violation} (no changes since {since})");
+                verdict.judge(at, violations.into_iter().map(evidence));
             }
         };
-        let one_ring = [audit.one_ring(), audit.successors()].concat();
-        judge(&mut self.one_ring, one_ring, are_alive);
-        judge(&mut self.one_owner, audit.owners(), are_alive && has_keys);
-        if views.iter().any(|view| view.counted != 0) {
-            let counted = views.iter().map(|view| (view.topology.node.id, view.counted));
-            judge(&mut self.counted, audit.member_counts(counted), are_alive);
+        let one_ring = [invariants.one_ring(), invariants.successors()].concat();
+        check(&mut self.one_ring, one_ring, are_alive);
+        check(&mut self.one_owner, invariants.owners(), are_alive && has_keys);
+        if views.iter().any(|view| view.member_count != 0) {
+            let member_count = views.iter().map(|view| (view.topology.node.id, view.member_count));
+            check(&mut self.member_count, invariants.member_counts(member_count), are_alive);
         }
     }
 }
@@ -169,9 +171,10 @@ fn is_complete(members: &[&View]) -> bool {
             let topology = &view.topology;
             let mut neighbours = topology.successors.iter().chain(&topology.predecessor);
             // A node that restarted at its address may have another id.
-            let mut lost = topology.lost.iter();
-            topology.circle == first.topology.circle
+            let mut suspected = topology.suspected.iter();
+            topology.id_space == first.topology.id_space
                 && neighbours.all(|peer| nodes.contains(peer))
-                && !lost.any(|peer| ids.contains(&peer.id) || addresses.contains(&peer.address))
+                && !suspected
+                    .any(|peer| ids.contains(&peer.id) || addresses.contains(&peer.address))
         })
 }

@@ -1,28 +1,28 @@
 //! `ensemble chord …`, in the terminal, the shell and the console.
 
 mod check;
-mod circle;
+mod drawing;
 mod keys;
 mod nodes;
 mod ring;
-mod survey;
+mod snapshot;
 
 use chassis::client::channel::is_address;
 use clap::{Parser, Subcommand};
 use command::{Commands, Failure, Run, Session, Usage};
 
-use self::survey::Survey;
-use crate::client::{Client, Error, Node};
+use self::snapshot::RingSnapshot;
+use crate::client::{Client, Error, NodeClient};
 
-/// The most nodes of a registry that a client uses.
+/// The maximum number of nodes of a registry that a client uses.
 const ENDPOINTS_LIMIT: usize = 16;
 /// The exit code if a key exists that should not, or the other way round.
-const UNMET: u8 = 3;
+const CONDITION_FAILED: u8 = 3;
 
 /// The commands of the hash ring.
 pub static COMMANDS: Commands = Commands::of::<Chord>();
 
-/// Use the hash ring, and look at its nodes
+/// Use the hash ring, and inspect its nodes
 #[derive(Debug, Parser)]
 #[command(
     name = "chord",
@@ -56,7 +56,7 @@ enum Action {
     Fingers(nodes::Fingers),
     Quit(nodes::Quit),
     Check(check::Arguments),
-    /// Show a registry's nodes, or the neighbours of a node, as the original client does
+    /// Show a registry's nodes, or the neighbours of a node, as the legacy client does
     #[command(name = "get_info", hide = true)]
     GetInfo,
 }
@@ -81,32 +81,32 @@ impl Run for Chord {
     }
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
-        let ring = Ring::new(session, self.registry).await?;
+        let context = Context::new(session, self.registry).await?;
         match self.action {
-            Action::Save(save) => save.run(&ring).await,
-            Action::Find(find) => find.run(&ring).await,
-            Action::Remove(remove) => remove.run(&ring).await,
-            Action::Locate(locate) => locate.run(&ring).await,
-            Action::List(list) => list.run(&ring).await,
-            Action::Ring(arguments) => arguments.run(&ring).await,
-            Action::Info(info) => info.run(&ring).await,
-            Action::Fingers(fingers) => fingers.run(&ring).await,
-            Action::Quit(quit) => quit.run(&ring).await,
-            Action::Check(arguments) => arguments.run(&ring).await,
-            Action::GetInfo => nodes::get_info(&ring).await,
+            Action::Save(save) => save.run(&context).await,
+            Action::Find(find) => find.run(&context).await,
+            Action::Remove(remove) => remove.run(&context).await,
+            Action::Locate(locate) => locate.run(&context).await,
+            Action::List(list) => list.run(&context).await,
+            Action::Ring(arguments) => arguments.run(&context).await,
+            Action::Info(info) => info.run(&context).await,
+            Action::Fingers(fingers) => fingers.run(&context).await,
+            Action::Quit(quit) => quit.run(&context).await,
+            Action::Check(arguments) => arguments.run(&context).await,
+            Action::GetInfo => nodes::get_info(&context).await,
         }
     }
 }
 
-/// The ring that a command uses.
-struct Ring<'a> {
+/// The session of a command, and its clients for the nodes and the registry.
+struct Context<'a> {
     session: &'a Session,
     client: Client,
     /// The registry that the user named.
-    registry: Option<Node>,
+    registry: Option<NodeClient>,
 }
 
-impl<'a> Ring<'a> {
+impl<'a> Context<'a> {
     async fn new(session: &'a Session, registry: Option<String>) -> Result<Self, Failure> {
         let (connector, deadline) = (session.connector(), session.deadline());
         let client = |addresses: &[String]| Client::new(connector, addresses, deadline);
@@ -114,16 +114,16 @@ impl<'a> Ring<'a> {
             let client = session.client("chord-node", client)?;
             return Ok(Self { session, client, registry: None });
         };
-        let registry = Node::new(connector.clone(), &address, deadline);
-        let registry = registry.map_err(explained("--registry"))?;
-        let nodes = registry.registered().await.map_err(explained("--registry"))?;
+        let registry = NodeClient::new(connector.clone(), &address, deadline);
+        let registry = registry.map_err(explain("--registry"))?;
+        let nodes = registry.registered().await.map_err(explain("--registry"))?;
         let addresses = nodes.iter().take(ENDPOINTS_LIMIT).map(|node| node.address.to_string());
-        let client = client(&addresses.collect::<Vec<_>>()).map_err(explained("--registry"))?;
+        let client = client(&addresses.collect::<Vec<_>>()).map_err(explain("--registry"))?;
         Ok(Self { session, client, registry: Some(registry) })
     }
 
     /// The registry that the user named, or the one of this topology.
-    fn registry(&self) -> Result<Option<Node>, Error> {
+    fn registry(&self) -> Result<Option<NodeClient>, Error> {
         if self.registry.is_some() {
             return Ok(self.registry.clone());
         }
@@ -131,51 +131,51 @@ impl<'a> Ring<'a> {
         known.map(|node| self.node_at(&node.address)).transpose()
     }
 
-    fn node_at(&self, address: &str) -> Result<Node, Error> {
-        Node::new(self.session.connector().clone(), address, self.session.deadline())
+    fn node_at(&self, address: &str) -> Result<NodeClient, Error> {
+        NodeClient::new(self.session.connector().clone(), address, self.session.deadline())
     }
 
     /// The node with this id, this service or this `HOST:PORT`.
-    async fn node(&self, name: &str) -> Result<Node, Failure> {
+    async fn node(&self, name: &str) -> Result<NodeClient, Failure> {
         if self.registry.is_some() && is_address(name) {
             let reason = format!("--registry has no effect, because {name} is an address");
             return Err(Failure::new(reason).remedy("remove it").code(2));
         }
-        // An id or a service of the topology here says nothing about another registry's nodes.
+        // An id or a service of the topology here does not identify a node of another registry.
         if self.registry.is_none()
             && let Ok(node) = self.session.node("chord-node", name)
         {
             return Ok(self.node_at(&node.address)?);
         }
-        let survey = Survey::take(self).await?;
-        let mut nodes = survey.states();
+        let snapshot = RingSnapshot::take(self).await?;
+        let mut nodes = snapshot.states();
         if let Some((address, _)) = nodes.find(|(_, state)| state.node.id.to_string() == name) {
             return Ok(self.node_at(address)?);
         }
-        let ids = listed(survey.states().map(|(_, state)| state.node.id));
+        let ids = join_or_dash(snapshot.states().map(|(_, state)| state.node.id));
         Err(Failure::new(format!("there is no node {name}"))
             .remedy(format!("use HOST:PORT or one of {ids}")))
     }
 }
 
 /// Explains why a request for `subject` failed.
-fn explained(subject: &str) -> impl Fn(Error) -> Failure {
+fn explain(subject: &str) -> impl Fn(Error) -> Failure {
     move |error| {
         let failure = Failure::new(format!("{subject}: {error}")).remedy(error.remedy());
         match error {
             Error::Unavailable(_) => failure.unreachable(),
-            Error::Unknown(_) | Error::Invalid(_) | Error::Full(_) | Error::Refused(_) => failure,
+            Error::Unknown(_) | Error::Invalid(_) | Error::Full(_) | Error::Rejected(_) => failure,
         }
     }
 }
 
 /// Ends a command with exit code 3 unless its condition was met.
-fn met(condition: bool) -> Result<(), Failure> {
-    if condition { Ok(()) } else { Err(Failure::silent(UNMET)) }
+fn require(condition: bool) -> Result<(), Failure> {
+    if condition { Ok(()) } else { Err(Failure::silent(CONDITION_FAILED)) }
 }
 
 /// The items in one line; a dash if there is none.
-fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
+fn join_or_dash(items: impl IntoIterator<Item = impl ToString>) -> String {
     let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
     if items.is_empty() { "-".into() } else { items.join(", ") }
 }
@@ -185,9 +185,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn write_with_unknown_outcome_says_so() {
-        let error = explained("save k")(Error::Unknown("no answer in time".into())).to_string();
-        let expected = "save k: the outcome is unknown: no answer in time; it may have been \
+    fn write_with_unknown_outcome_is_reported_as_such() {
+        let error = explain("save k")(Error::Unknown("no response in time".into())).to_string();
+        let expected = "save k: the outcome is unknown: no response in time; it may have been \
             executed; read the key before a retry";
         assert_eq!(error, expected);
     }

@@ -11,7 +11,7 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 
 use anyhow::ensure;
-use chord_protocol::{Circle, Id};
+use chord_protocol::{Id, IdSpace};
 use serde::Serialize;
 use sha1::{Digest as _, Sha1};
 
@@ -20,7 +20,7 @@ const NAME_LIMIT: usize = 64;
 /// How ids are assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Identity {
+pub enum IdScheme {
     /// By the registry, and by Adler-32 for keys.
     Registry,
     /// By SHA-1, as in the paper.
@@ -29,56 +29,59 @@ pub enum Identity {
 
 /// The settings that all nodes of a ring must share.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ring {
+pub(crate) struct RingConfig {
     pub(crate) name: Arc<str>,
-    pub(crate) circle: Circle,
-    pub(crate) identity: Identity,
+    pub(crate) id_space: IdSpace,
+    pub(crate) id_scheme: IdScheme,
 }
 
 /// The format in which nodes compare them, such as `ensemble/64/sha1`.
-impl Display for Ring {
+impl Display for RingConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let identity = match self.identity {
-            Identity::Registry => "registry",
-            Identity::Sha1 => "sha1",
+        let id_scheme = match self.id_scheme {
+            IdScheme::Registry => "registry",
+            IdScheme::Sha1 => "sha1",
         };
-        write!(f, "{}/{}/{identity}", self.name, self.circle.bits())
+        write!(f, "{}/{}/{id_scheme}", self.name, self.id_space.bits())
     }
 }
 
-impl Ring {
+impl RingConfig {
     pub(crate) fn key(&self, key: &[u8]) -> Id {
-        match self.identity {
-            Identity::Registry => self.circle.after(Id(adler2::adler32_slice(key).into()), 0),
-            Identity::Sha1 => self.sha1(key),
+        match self.id_scheme {
+            IdScheme::Registry => self.id_space.after(Id(adler2::adler32_slice(key).into()), 0),
+            IdScheme::Sha1 => self.sha1(key),
         }
     }
 
     /// The id of the node at an address; `None` if the registry assigns it.
     pub(crate) fn node(&self, address: &str) -> Option<Id> {
-        match self.identity {
-            Identity::Registry => None,
-            Identity::Sha1 => Some(self.sha1(address.as_bytes())),
+        match self.id_scheme {
+            IdScheme::Registry => None,
+            IdScheme::Sha1 => Some(self.sha1(address.as_bytes())),
         }
     }
 
     fn sha1(&self, bytes: &[u8]) -> Id {
         let hash = Sha1::digest(bytes);
         let first = hash.first_chunk().expect("SHA-1 has 20 bytes");
-        Id(u64::from_be_bytes(*first) >> (64 - self.circle.bits()))
+        Id(u64::from_be_bytes(*first) >> (64 - self.id_space.bits()))
     }
 }
 
-pub(crate) fn circle(bits: u32) -> anyhow::Result<Circle> {
+pub(crate) fn id_space(bits: u32) -> anyhow::Result<IdSpace> {
     ensure!((1..=64).contains(&bits), "ids have 1 to 64 bits");
-    Ok(Circle::new(bits))
+    Ok(IdSpace::new(bits))
 }
 
 pub(crate) fn name(text: &str) -> anyhow::Result<Arc<str>> {
     ensure!(!text.is_empty(), "empty; give the ring a name");
     ensure!(text.len() <= NAME_LIMIT, "{} bytes; at most {NAME_LIMIT}", text.len());
     let plain = |byte: u8| byte.is_ascii_graphic() && byte != b'/';
-    ensure!(text.bytes().all(plain), "use letters, digits and signs, but no `/` and no spaces");
+    ensure!(
+        text.bytes().all(plain),
+        "use letters, digits and punctuation, but no `/` and no spaces"
+    );
     Ok(text.into())
 }
 
@@ -86,17 +89,17 @@ pub(crate) fn name(text: &str) -> anyhow::Result<Arc<str>> {
 mod tests {
     use super::*;
 
-    fn ring(bits: u32, identity: Identity) -> Ring {
-        Ring { name: "ensemble".into(), circle: Circle::new(bits), identity }
+    fn ring(bits: u32, id_scheme: IdScheme) -> RingConfig {
+        RingConfig { name: "ensemble".into(), id_space: IdSpace::new(bits), id_scheme }
     }
 
     #[test]
-    fn adler32_ids_match_the_document() {
-        let five = ring(5, Identity::Registry);
+    fn adler32_ids_match_the_course_document() {
+        let five = ring(5, IdScheme::Registry);
         for (key, id) in [("Kazan", 22), ("Moscow", 25), ("Minsk", 3)] {
             assert_eq!(five.key(key.as_bytes()), Id(id), "{key}");
         }
-        assert_eq!(ring(64, Identity::Registry).key(b"Kazan"), Id(94_241_270));
+        assert_eq!(ring(64, IdScheme::Registry).key(b"Kazan"), Id(94_241_270));
         assert_eq!(five.node("127.0.0.1:5001"), None);
     }
 
@@ -110,7 +113,7 @@ mod tests {
             (33, 4_544_181_901, 5_925_779_588),
             (64, 9_758_556_326_337_145_092, 12_725_514_768_465_713_964),
         ] {
-            let ring = ring(bits, Identity::Sha1);
+            let ring = ring(bits, IdScheme::Sha1);
             assert_eq!(ring.node("127.0.0.1:5001"), Some(Id(node)), "{bits} bits");
             assert_eq!(ring.key(b"Kazan"), Id(key), "{bits} bits");
         }
@@ -118,9 +121,9 @@ mod tests {
 
     #[test]
     fn ring_settings_have_a_short_form() {
-        assert_eq!(ring(64, Identity::Sha1).to_string(), "ensemble/64/sha1");
-        assert_eq!(ring(5, Identity::Registry).to_string(), "ensemble/5/registry");
-        assert!(circle(0).is_err() && circle(65).is_err() && circle(64).is_ok());
+        assert_eq!(ring(64, IdScheme::Sha1).to_string(), "ensemble/64/sha1");
+        assert_eq!(ring(5, IdScheme::Registry).to_string(), "ensemble/5/registry");
+        assert!(id_space(0).is_err() && id_space(65).is_err() && id_space(64).is_ok());
         for wrong in ["", "a/b", "a b", "é", &"a".repeat(65)] {
             assert!(name(wrong).is_err(), "{wrong:?}");
         }

@@ -5,24 +5,24 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `role.rs` | the processes `chord-registry` and `chord-node`, and their settings |
-//! | `identity.rs` | the ids of nodes and keys |
-//! | `directory.rs` | the registry's data: the id of each node, and when it expires |
+//! | `id_scheme.rs` | the ids of nodes and keys |
+//! | `node_table.rs` | the registry's data: the id of each node, and when it expires |
 //! | `service.rs` | the gRPC services, and the effects of the protocol |
-//! | `messages.rs` | checks the messages of other nodes |
+//! | `validation.rs` | validates the messages of other nodes |
 //! | `wire.rs` | converts between the types of gRPC and those of the protocol |
 //! | `client.rs` | the typed client |
 //! | `commands.rs` | `ensemble chord …`, which is also the form in the console |
 //! | `checks.rs` | its guarantees, checked on the views of its nodes |
-//! | `workload.rs` | what `ensemble test chord` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test chord` does, and the bugs that it can inject |
 
 mod checks;
 pub mod client;
 mod commands;
-mod directory;
-mod identity;
-mod messages;
+mod id_scheme;
+mod node_table;
 mod role;
 mod service;
+mod validation;
 mod wire;
 mod workload;
 
@@ -40,7 +40,7 @@ pub static PANEL: Panel = Panel {
     about: "A hash ring: every node finds any key in a few hops, and each key is on several nodes.",
     scripts: &[
         ("chord.js", include_str!("../panel/chord.js")),
-        ("circle.js", include_str!("../panel/circle.js")),
+        ("geometry.js", include_str!("../panel/geometry.js")),
     ],
     checks: || Box::<ChordChecks>::default(),
 };

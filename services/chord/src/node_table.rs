@@ -6,7 +6,7 @@
 //! can no longer renew. Nothing is persisted. After the registry restarts, nodes register again
 //! with the ids that they have. A new node that got one of these ids before must give it up.
 
-mod draw;
+mod python_random;
 #[cfg(test)]
 mod tests;
 
@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chord_protocol::{Circle, Id, Peer};
+use chord_protocol::{Id, IdSpace, Peer};
 
-use self::draw::PythonRandom;
+use self::python_random::PythonRandom;
 
-/// The most nodes, even on a wide circle.
+/// The maximum number of nodes, even on a wide circle.
 const NODES_LIMIT: u64 = 65_536;
 /// The incarnation of a node that never renews.
 const NEVER_RENEWS: u64 = 0;
@@ -44,10 +44,10 @@ pub(crate) enum RegistrationError {
     IdTaken,
 }
 
-pub(crate) struct Directory {
-    circle: Circle,
+pub(crate) struct NodeTable {
+    id_space: IdSpace,
     lease: Duration,
-    draw: PythonRandom,
+    random: PythonRandom,
     /// There is no index by address or time, because each renewal lists all nodes anyway.
     entries: BTreeMap<Id, Entry>,
     /// Ids that were assigned during the first lease, while running nodes may still be unknown.
@@ -55,12 +55,12 @@ pub(crate) struct Directory {
     registrations: u64,
 }
 
-impl Directory {
-    pub(crate) fn new(circle: Circle, lease: Duration) -> Self {
+impl NodeTable {
+    pub(crate) fn new(id_space: IdSpace, lease: Duration) -> Self {
         Self {
-            circle,
+            id_space,
             lease,
-            draw: PythonRandom::new(circle),
+            random: PythonRandom::new(id_space),
             entries: BTreeMap::new(),
             assigned_early: BTreeSet::new(),
             registrations: 0,
@@ -72,7 +72,7 @@ impl Directory {
     }
 
     pub(crate) fn capacity(&self) -> u64 {
-        NODES_LIMIT.min(self.circle.last().0.saturating_add(1))
+        NODES_LIMIT.min(self.id_space.last().0.saturating_add(1))
     }
 
     /// Registers a node, or renews its lease. `id` is the node's current id, if it has one.
@@ -133,7 +133,7 @@ impl Directory {
     /// Draws ids until one is free. The caller has checked that there is one.
     fn draw_free_id(&mut self) -> Id {
         loop {
-            let id = self.draw.next();
+            let id = self.random.next();
             if !self.entries.contains_key(&id) {
                 return id;
             }
@@ -173,8 +173,8 @@ impl Directory {
         let before = self.entries.range(..id).next_back().map(|(id, _)| *id);
         let predecessor = before.or(last).unwrap_or(first);
         let mut fingers = Vec::<Id>::new();
-        for index in 0..self.circle.bits() {
-            let begin = self.circle.finger(id, index);
+        for index in 0..self.id_space.bits() {
+            let begin = self.id_space.finger_start(id, index);
             let finger = self.entries.range(begin..).next().map_or(first, |(id, _)| *id);
             if !fingers.contains(&finger) {
                 fingers.push(finger);

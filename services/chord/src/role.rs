@@ -1,6 +1,6 @@
 //! Starts and stops the processes `chord-registry` and `chord-node`.
 
-mod plan;
+mod settings;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -15,9 +15,9 @@ use protocol::NodeId;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use self::plan::{NodeSettings, Plan, RegistrySettings, Source};
-use crate::identity::{Identity, Ring};
-use crate::service::{Node, Registration, Registry, Service, metrics};
+use self::settings::{NodeConfig, NodeSettings, RegistrySettings, Source};
+use crate::id_scheme::{IdScheme, RingConfig};
+use crate::service::{LocalNode, Registration, Registry, Service, metrics};
 
 /// The registry, which assigns ids.
 pub static REGISTRY: Role = Role {
@@ -41,8 +41,8 @@ pub static NODE: Role = Role {
     variables: (NodeSettings::PREFIX, NodeSettings::VARIABLES),
     arguments: &["CHORD_REGISTRY", "CHORD_ADDRESS"],
     address: |environment| {
-        let plan = Plan::of(environment.read()?)?;
-        chassis::resolve(&plan.address, "the node")
+        let node_config = NodeConfig::of(environment.read()?)?;
+        chassis::resolve(&node_config.address, "the node")
     },
     other_addresses: |_| Ok(Vec::new()),
     start: |chassis| Box::pin(node(chassis)),
@@ -53,9 +53,9 @@ pub static ROLES: &[&Role] = &[&REGISTRY, &NODE];
 
 async fn registry(chassis: Chassis) -> anyhow::Result<()> {
     let settings: RegistrySettings = chassis.environment.read()?;
-    let (circle, lease) = settings.check()?;
+    let (id_space, lease) = settings.check()?;
     let meter = chassis.telemetry.meter();
-    let registry = Registry::new(circle, lease, chassis.events.clone(), &meter);
+    let registry = Registry::new(id_space, lease, chassis.events.clone(), &meter);
     let services = registry.services(Services::default());
     chassis.serve(services, registry.remove_expired()).await
 }
@@ -63,22 +63,22 @@ async fn registry(chassis: Chassis) -> anyhow::Result<()> {
 /// The identity of a node, and how it joins.
 struct Bootstrap {
     me: Peer,
-    ring: Ring,
+    ring: RingConfig,
     contacts: Vec<Peer>,
-    founds_after: Option<Duration>,
+    create_after: Option<Duration>,
     registry: Option<Arc<Registration>>,
 }
 
 /// Determines the identity of this node and its contacts. Returns `None` if the process is stopped
 /// before.
 async fn prepare(
-    plan: &Plan,
+    node_config: &NodeConfig,
     chassis: &Chassis,
     shutdown: &mut Shutdown,
 ) -> anyhow::Result<Option<Bootstrap>> {
-    let (name, address) = (plan.ring.clone(), plan.address.clone());
-    let found = Duration::from_millis(plan.settings.found_ms);
-    match &plan.source {
+    let (name, address) = (node_config.ring.clone(), node_config.address.clone());
+    let create_after = Duration::from_millis(node_config.settings.create_after_ms);
+    match &node_config.source {
         Source::Registry(registry) => {
             ensure_port_is_free(chassis.address)?;
             let registration = Registration::new(chassis.connector.clone(), registry, &address);
@@ -86,18 +86,18 @@ async fn prepare(
                 assigned = registration.obtain_id() => assigned?,
                 () = shutdown.requested() => return Ok(None),
             };
-            let (circle, identity) = (assigned.circle, Identity::Registry);
+            let (id_space, id_scheme) = (assigned.id_space, IdScheme::Registry);
             Ok(Some(Bootstrap {
                 me: Peer { id: assigned.id, address },
-                ring: Ring { name, circle, identity },
+                ring: RingConfig { name, id_space, id_scheme },
                 contacts: assigned.others,
                 // All nodes that the registry lists may be dead.
-                founds_after: Some(found),
+                create_after: Some(create_after),
                 registry: Some(Arc::new(registration)),
             }))
         }
-        Source::Contacts { circle, contacts, is_contact } => {
-            let ring = Ring { name, circle: *circle, identity: Identity::Sha1 };
+        Source::Contacts { id_space, contacts, is_contact } => {
+            let ring = RingConfig { name, id_space: *id_space, id_scheme: IdScheme::Sha1 };
             let peer = |address: &Arc<str>| {
                 let id = ring.node(address).expect("ids follow from addresses");
                 Peer { id, address: address.clone() }
@@ -105,7 +105,7 @@ async fn prepare(
             Ok(Some(Bootstrap {
                 me: peer(&address),
                 contacts: contacts.iter().map(peer).collect(),
-                founds_after: is_contact.then_some(found),
+                create_after: is_contact.then_some(create_after),
                 registry: None,
                 ring,
             }))
@@ -126,23 +126,23 @@ fn ensure_port_is_free(address: SocketAddr) -> anyhow::Result<()> {
 }
 
 async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
-    let plan = Plan::of(chassis.environment.read()?)?;
-    // A stopped node must still answer requests while it leaves the ring.
+    let node_config = NodeConfig::of(chassis.environment.read()?)?;
+    // A stopped node must still serve requests while it leaves the ring.
     let mut stop = std::mem::take(&mut chassis.shutdown);
-    let Some(bootstrap) = prepare(&plan, &chassis, &mut stop).await? else { return Ok(()) };
-    let Bootstrap { me, ring, contacts, founds_after, registry } = bootstrap;
-    let NodeSettings { replicas, lookup: mode, .. } = plan.settings;
+    let Some(bootstrap) = prepare(&node_config, &chassis, &mut stop).await? else { return Ok(()) };
+    let Bootstrap { me, ring, contacts, create_after, registry } = bootstrap;
+    let NodeSettings { replicas, lookup: mode, .. } = node_config.settings;
     let config = Config {
         replicas,
-        stabilise: Duration::from_millis(plan.settings.stabilise_ms),
-        patience: Duration::from_millis(plan.settings.patience_ms),
-        founds_after,
-        bytes_limit: plan.settings.store_mib << 20,
-        ..Config::of(me.clone(), ring.circle.bits())
+        stabilize_interval: Duration::from_millis(node_config.settings.stabilize_ms),
+        rpc_timeout: Duration::from_millis(node_config.settings.rpc_timeout_ms),
+        create_after,
+        bytes_limit: node_config.settings.store_mib << 20,
+        ..Config::new(me.clone(), ring.id_space.bits())
     };
     let protocol = Chord::new(config, contacts.clone(), StdRng::seed_from_u64(chassis::seed()));
     let (inbox, receiver) = Inbox::new();
-    let (id, node) = (me.node(), Node { me, ring, replicas, mode, registry });
+    let (id, node) = (me.node(), LocalNode { me, ring, replicas, mode, registry });
     let service = Service::new(&chassis, inbox.clone(), node, &contacts);
     let services = service.services(Services::default());
     tokio::spawn(service.clone().leave_on_shutdown(stop));
@@ -155,6 +155,6 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         }
     };
     let peers = |name: &str| name.parse().map(NodeId).ok();
-    let seen = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &metrics::COUNTERS);
-    chassis.serve_protocol(&id.0.to_string(), services, inbox, peers, seen, driver).await
+    let observer = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &metrics::COUNTERS);
+    chassis.serve_protocol(&id.0.to_string(), services, inbox, peers, observer, driver).await
 }

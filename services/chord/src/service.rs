@@ -1,13 +1,13 @@
 //! The gRPC services of the registry and the nodes, and the effects of the protocol.
 
-mod course;
-mod guard;
-mod hops;
+mod compat;
+mod error;
+mod handshake;
 pub(crate) mod metrics;
 mod node;
-mod refusal;
 mod registration;
 mod registry;
+mod spans;
 
 use std::convert::Infallible;
 use std::io::Write as _;
@@ -18,8 +18,8 @@ use chassis::peers::{Identity, Peers};
 use chassis::telemetry::Span;
 use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown};
 use chord_protocol::{
-    Chord, Event, Joined, Message, Mode, Notification, Peer, Performed, Record, Refusal, Request,
-    View,
+    Chord, Event, Message, Mode, Neighbours, Notification, OperationError, OperationResult, Peer,
+    Record, Request, View,
 };
 use proto::ensemble::chord::v1::node_service_server::NodeServiceServer;
 use protocol::{Input, NodeId};
@@ -27,11 +27,11 @@ use tokio::sync::watch as signal;
 use tonic::Status;
 use tracing::{info, warn};
 
-use self::hops::LookupSpans;
 use self::metrics::Metrics;
 pub(crate) use self::registration::Registration;
 pub(crate) use self::registry::Registry;
-use crate::identity::Ring;
+use self::spans::LookupSpans;
+use crate::id_scheme::RingConfig;
 
 /// Raise this when old nodes cannot understand the messages.
 const VERSION: u32 = 1;
@@ -41,9 +41,9 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
 const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
-pub(crate) struct Node {
+pub(crate) struct LocalNode {
     pub(crate) me: Peer,
-    pub(crate) ring: Ring,
+    pub(crate) ring: RingConfig,
     pub(crate) replicas: usize,
     /// The mode of lookups for which the caller sets none.
     pub(crate) mode: Mode,
@@ -56,9 +56,9 @@ pub(crate) struct Node {
 pub(crate) struct Service(Arc<Shared>);
 
 struct Shared {
-    node: Node,
+    node: LocalNode,
     inbox: Inbox<Chord>,
-    callers: PendingRequests<Chord, Result<Performed, Refusal>>,
+    callers: PendingRequests<Chord, Result<OperationResult, OperationError>>,
     peers: Peers<Chord>,
     lookup_spans: LookupSpans,
     events: Events,
@@ -72,7 +72,7 @@ struct Shared {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no holder panics")
+    mutex.lock().expect("the mutex is not poisoned")
 }
 
 async fn wait_until_true(signal: &signal::Sender<bool>) {
@@ -84,7 +84,7 @@ impl Service {
     pub(crate) fn new(
         chassis: &Chassis,
         inbox: Inbox<Chord>,
-        node: Node,
+        node: LocalNode,
         contacts: &[Peer],
     ) -> Self {
         let (system, cluster, me) = ("chord", node.ring.to_string(), transport_peer(&node.me));
@@ -92,7 +92,7 @@ impl Service {
         let seeds = node.registry.is_none().then(|| contacts.iter().map(transport_peer).collect());
         let identity = Identity { system, version: VERSION, cluster, me, seeds };
         Self(Arc::new(Shared {
-            callers: PendingRequests::new(inbox.clone(), Request::Forget),
+            callers: PendingRequests::new(inbox.clone(), Request::Cancel),
             peers: Peers::with_hooks(chassis, identity, inbox.clone(), node.clone()),
             lookup_spans: LookupSpans::new(&chassis.telemetry),
             metrics: Metrics::new(&chassis.telemetry.meter()),
@@ -110,7 +110,7 @@ impl Service {
     /// Adds the node service, which is ready while the node is a member, and the links.
     pub(crate) fn services(&self, services: Services) -> Services {
         let node = NodeServiceServer::new(self.clone());
-        let services = services.with(course::Process::Node(self.clone()).server());
+        let services = services.with(compat::Process::Node(self.clone()).server());
         services.with_ready(node, self.0.ready.subscribe()).with(self.0.peers.service())
     }
 
@@ -154,7 +154,7 @@ impl Service {
         self.0.inbox.put(Input::Request(Request::Leave)).await;
         if tokio::time::timeout(LEAVE_TIMEOUT, wait_until_true(&self.0.left)).await.is_err() {
             warn!(
-                patience = ?LEAVE_TIMEOUT,
+                timeout = ?LEAVE_TIMEOUT,
                 "the successor may lack some keys; the replicas have them"
             );
         }
@@ -179,7 +179,7 @@ impl Service {
         self.0.inbox.view().await.ok_or_else(stopping)
     }
 
-    fn on_joined(&self, joined: &Joined) {
+    fn on_joined(&self, joined: &Neighbours) {
         let line = format!(
             "assigned node_id={}, successor_id={}, predecessor_id={}",
             self.0.node.me.id, joined.successor.id, joined.predecessor.id
@@ -192,19 +192,19 @@ impl Service {
     }
 
     fn publish_event(&self, event: &Event) {
-        let place = |peer: &Peer| format!("{} at {}", peer.id, peer.address);
+        let describe = |peer: &Peer| format!("{} at {}", peer.id, peer.address);
         let text = match event {
-            Event::Founded => "started a ring".to_owned(),
-            Event::Predecessor(Some(peer)) => format!("has the predecessor {}", place(peer)),
+            Event::RingCreated => "created a ring".to_owned(),
+            Event::Predecessor(Some(peer)) => format!("has the predecessor {}", describe(peer)),
             Event::Predecessor(None) => "has no predecessor".to_owned(),
-            Event::Successor(peer) => format!("has the successor {}", place(peer)),
-            Event::Suspected(peer) => format!("suspects {}", place(peer)),
-            Event::Returned(peer) => format!("no longer suspects {}", place(peer)),
+            Event::Successor(peer) => format!("has the successor {}", describe(peer)),
+            Event::Suspected(peer) => format!("suspects {}", describe(peer)),
+            Event::SuspicionCleared(peer) => format!("no longer suspects {}", describe(peer)),
             Event::Ready(interval) => {
                 format!("is responsible for the ids after {} up to {}", interval.after, interval.to)
             }
             Event::Counted(nodes) => format!("counted {nodes} nodes on the ring"),
-            Event::Astray => "is not on the ring that it counted".to_owned(),
+            Event::OffRing => "is not on the ring that it counted".to_owned(),
         };
         self.0.events.tell(&text);
     }
@@ -227,9 +227,9 @@ impl EffectHandler<Chord> for Service {
 
     fn notify(&mut self, notification: Notification) {
         match notification {
-            Notification::Performed(request_id, outcome) => {
-                if let Err(refusal) = outcome {
-                    self.0.metrics.count_refused(refusal);
+            Notification::Completed(request_id, outcome) => {
+                if let Err(error) = outcome {
+                    self.0.metrics.count_failed(error);
                 }
                 self.0.callers.settle(request_id, outcome);
             }
@@ -259,5 +259,5 @@ impl EffectHandler<Chord> for Service {
 }
 
 fn stopping() -> Status {
-    Status::unavailable("this node is stopping; ask another")
+    Status::unavailable("this node is stopping; use another node")
 }

@@ -1,51 +1,51 @@
-//! Checks the messages of other nodes.
+//! Validates the messages of other nodes.
 //!
 //! Every id must be on the circle, every key and every address must have its id, and lengths are
 //! limited. Whether a message is plausible is for the protocol to decide.
 
 use chord_protocol::{
-    AVOID_LIMIT, Action, Answer, Body, Content, Decline, Description, Fingerprint, HOPS_LIMIT, Hop,
-    ITEMS_BYTES, Id, Item, KEY_LIMIT, Key, Message, Operation, Outcome, PAGE_STAMPS, Page, Peer,
-    Question, REPLICAS_LIMIT, Reason, Stamp, VALUE_LIMIT, Value,
+    Action, Body, Content, EXCLUDED_LIMIT, Fingerprint, HOPS_LIMIT, Hop, ITEMS_BYTES, Id, Item,
+    KEY_LIMIT, Key, Message, NodeInfo, Operation, Outcome, PAGE_KEYS, Page, Peer, PeerRequest,
+    PeerResponse, REPLICAS_LIMIT, Reason, Rejection, VALUE_LIMIT, Value, Version,
 };
 use protocol::NodeId;
 
-use crate::identity::Ring;
+use crate::id_scheme::RingConfig;
 use crate::wire;
 
 /// Real counters stay below this limit, so the sum of two cannot overflow.
 const COUNTER_LIMIT: u64 = 1 << 63;
-/// The most parts of the circle in one comparison.
-const PARTS_LIMIT: usize = 1 << 10;
+/// The maximum number of buckets of the circle in one comparison.
+const BUCKETS_LIMIT: usize = 1 << 10;
 
 /// The reason why a message is invalid.
-type Checked = Result<(), &'static str>;
+type Validation = Result<(), &'static str>;
 
-fn ensure(is_valid: bool, problem: &'static str) -> Checked {
+fn ensure(is_valid: bool, problem: &'static str) -> Validation {
     if is_valid { Ok(()) } else { Err(problem) }
 }
 
-fn each<T>(all: &[T], limit: usize, check: impl Fn(&T) -> Checked) -> Checked {
+fn each<T>(all: &[T], limit: usize, check: impl Fn(&T) -> Validation) -> Validation {
     ensure(all.len() <= limit, "a list is too long")?;
     all.iter().try_for_each(check)
 }
 
-fn counter(number: u64) -> Checked {
+fn counter(number: u64) -> Validation {
     ensure(number < COUNTER_LIMIT, "a counter is too large")
 }
 
-fn value(value: &Value) -> Checked {
+fn value(value: &Value) -> Validation {
     ensure(value.len() <= VALUE_LIMIT, "a value is too long")
 }
 
-impl Ring {
+impl RingConfig {
     /// Checks a message that has arrived on the link of this node.
-    pub(crate) fn check(&self, from: NodeId, message: &Message) -> Checked {
+    pub(crate) fn check(&self, from: NodeId, message: &Message) -> Validation {
         ensure(message.from.node() == from, "it names another sender")?;
         self.peer(&message.from)?;
         match &message.body {
-            Body::Question { question, .. } => self.question(question),
-            Body::Answer { answer, .. } => self.answer(answer),
+            Body::Request { request, .. } => self.request(request),
+            Body::Response { response, .. } => self.response(response),
             Body::Route(route) => {
                 self.peer(&route.origin)?;
                 self.operation(&route.operation)?;
@@ -59,85 +59,85 @@ impl Ring {
                 self.peer(&count.origin)?;
                 counter(count.nodes)?;
                 count.total.map_or(Ok(()), counter)?;
-                let circle = u128::from(self.circle.last().0) + 1;
-                ensure(count.walked <= circle, "a distance is longer than the circle")
+                let id_space = u128::from(self.id_space.last().0) + 1;
+                ensure(count.distance <= id_space, "a distance is longer than the circle")
             }
         }
     }
 
-    fn question(&self, question: &Question) -> Checked {
-        match question {
-            Question::Describe | Question::Notify => Ok(()),
-            Question::TakeOver(successors) => self.successors(successors),
-            Question::Step { id, avoid, trace: _ } => {
+    fn request(&self, request: &PeerRequest) -> Validation {
+        match request {
+            PeerRequest::GetInfo | PeerRequest::Notify => Ok(()),
+            PeerRequest::PrepareLeave(successors) => self.successors(successors),
+            PeerRequest::NextHop { id, excluded, trace: _ } => {
                 self.id(*id)?;
-                each(avoid, AVOID_LIMIT, |id| self.id(*id))
+                each(excluded, EXCLUDED_LIMIT, |id| self.id(*id))
             }
-            Question::Perform { write, operation } => {
+            PeerRequest::Execute { write, operation } => {
                 self.id(write.origin)?;
                 self.operation(operation)
             }
-            Question::Keep(items) => self.items(items),
-            Question::Compare { interval, fingerprint } => {
+            PeerRequest::Replicate(items) => self.items(items),
+            PeerRequest::Compare { interval, fingerprint } => {
                 self.id(interval.after)?;
                 self.id(interval.to)?;
                 counter(fingerprint.count)
             }
-            Question::Reconcile(Page { first, last, after, up_to, stamps, offer: _ }) => {
+            PeerRequest::Reconcile(Page { first, last, after, up_to, versions, offer: _ }) => {
                 self.id(*first)?;
                 self.id(*last)?;
-                after.iter().chain(up_to).try_for_each(|(id, key)| self.key_at(*id, key))?;
-                each(stamps, PAGE_STAMPS, |(id, key, stamp)| self.stamp(*id, key, *stamp))
+                after.iter().chain(up_to).try_for_each(|(id, key)| self.item_key(*id, key))?;
+                each(versions, PAGE_KEYS, |(id, key, version)| self.version(*id, key, *version))
             }
-            Question::Leave { predecessor, successors } => {
+            PeerRequest::Leave { predecessor, successors } => {
                 predecessor.iter().try_for_each(|peer| self.peer(peer))?;
                 self.successors(successors)
             }
         }
     }
 
-    fn answer(&self, answer: &Answer) -> Checked {
-        match answer {
-            Answer::Described(Description { predecessor, successors, .. }) => {
+    fn response(&self, response: &PeerResponse) -> Validation {
+        match response {
+            PeerResponse::Info(NodeInfo { predecessor, successors, .. }) => {
                 predecessor.iter().try_for_each(|peer| self.peer(peer))?;
                 self.successors(successors)
             }
-            Answer::Stepped(next) => {
+            PeerResponse::NextHop(next) => {
                 next.iter().try_for_each(|(peer, reason)| self.step(peer, *reason))
             }
-            Answer::Performed(outcome) => self.outcome(outcome),
-            Answer::Kept(_) | Answer::Compared(None) => Ok(()),
-            Answer::Compared(Some(parts)) => {
-                each(parts, PARTS_LIMIT, |(part, Fingerprint { count, .. })| {
-                    ensure((*part as usize) < PARTS_LIMIT, "there is no such part of the circle")?;
+            PeerResponse::Executed(outcome) => self.outcome(outcome),
+            PeerResponse::Replicated(_) | PeerResponse::Compared(None) => Ok(()),
+            PeerResponse::Compared(Some(buckets)) => {
+                each(buckets, BUCKETS_LIMIT, |(bucket, Fingerprint { count, .. })| {
+                    ensure((*bucket as usize) < BUCKETS_LIMIT, "there is no such bucket")?;
                     counter(*count)
                 })
             }
-            Answer::Reconciled { wants, news, more: _ } => {
-                each(wants, PAGE_STAMPS, |(id, key)| self.key_at(*id, key))?;
-                self.items(news)
+            PeerResponse::Reconciled { missing_keys, newer_items, more: _ } => {
+                each(missing_keys, PAGE_KEYS, |(id, key)| self.item_key(*id, key))?;
+                self.items(newer_items)
             }
         }
     }
 
-    fn id(&self, id: Id) -> Checked {
-        ensure(self.circle.contains(id), "an id is not on the circle")
+    fn id(&self, id: Id) -> Validation {
+        ensure(self.id_space.contains(id), "an id is not on the circle")
     }
 
-    fn peer(&self, Peer { id, address }: &Peer) -> Checked {
+    fn peer(&self, Peer { id, address }: &Peer) -> Validation {
         self.id(*id)?;
         ensure(wire::address("", address).is_ok(), "an address is malformed")?;
         let expected = self.node(address).unwrap_or(*id);
         ensure(expected == *id, "an address belongs to another id")
     }
 
-    fn successors(&self, peers: &[Peer]) -> Checked {
+    fn successors(&self, peers: &[Peer]) -> Validation {
         each(peers, REPLICAS_LIMIT, |peer| self.peer(peer))
     }
 
-    fn step(&self, peer: &Peer, reason: Reason) -> Checked {
+    fn step(&self, peer: &Peer, reason: Reason) -> Validation {
         let has_valid_index = match reason {
-            Reason::Finger(index) => index < self.circle.bits(),
+            Reason::Finger(index) => index < self.id_space.bits(),
             Reason::Successor(index) => (index as usize) < REPLICAS_LIMIT,
             Reason::Entry | Reason::Responsible | Reason::Redirected => true,
         };
@@ -145,50 +145,50 @@ impl Ring {
         self.peer(peer)
     }
 
-    fn path(&self, path: &[Hop]) -> Checked {
+    fn path(&self, path: &[Hop]) -> Validation {
         each(path, HOPS_LIMIT, |hop| self.step(&hop.peer, hop.reason))
     }
 
-    fn key_at(&self, id: Id, key: &Key) -> Checked {
+    fn item_key(&self, id: Id, key: &Key) -> Validation {
         ensure((1..=KEY_LIMIT).contains(&key.len()), "a key is empty or too long")?;
         ensure(self.key(key) == id, "a key has another id")
     }
 
     /// The start of a page. An empty key is before all others with the same id.
-    fn cursor(&self, id: Id, key: &Key) -> Checked {
-        if key.is_empty() { self.id(id) } else { self.key_at(id, key) }
+    fn cursor(&self, id: Id, key: &Key) -> Validation {
+        if key.is_empty() { self.id(id) } else { self.item_key(id, key) }
     }
 
-    fn stamp(&self, id: Id, key: &Key, stamp: Stamp) -> Checked {
-        self.key_at(id, key)?;
-        self.id(stamp.write.origin)?;
-        counter(stamp.version)
+    fn version(&self, id: Id, key: &Key, version: Version) -> Validation {
+        self.item_key(id, key)?;
+        self.id(version.write.origin)?;
+        counter(version.counter)
     }
 
-    fn items(&self, items: &[Item]) -> Checked {
+    fn items(&self, items: &[Item]) -> Validation {
         let bytes = |item: &Item| match &item.content {
             Content::Value(value) => item.key.len() + value.len(),
-            Content::Removed(_) => item.key.len(),
+            Content::Tombstone(_) => item.key.len(),
         };
         let all = items.iter().map(bytes).sum::<usize>();
         ensure(all <= ITEMS_BYTES || items.len() == 1, "the items are too long")?;
-        each(items, PAGE_STAMPS, |item| {
-            self.stamp(item.id, &item.key, item.stamp)?;
+        each(items, PAGE_KEYS, |item| {
+            self.version(item.id, &item.key, item.version)?;
             match &item.content {
                 Content::Value(content) => value(content),
-                Content::Removed(_) => Ok(()),
+                Content::Tombstone(_) => Ok(()),
             }
         })
     }
 
-    fn operation(&self, Operation { id, key, action, trace: _ }: &Operation) -> Checked {
+    fn operation(&self, Operation { id, key, action, trace: _ }: &Operation) -> Validation {
         match action {
             // It has only an id.
             Action::Locate => self.cursor(*id, key),
-            Action::Find | Action::Remove => self.key_at(*id, key),
+            Action::Find | Action::Remove => self.item_key(*id, key),
             Action::Save(content) | Action::Overwrite(content) => {
                 value(content)?;
-                self.key_at(*id, key)
+                self.item_key(*id, key)
             }
             Action::List { prefix, limit: _ } => {
                 ensure(prefix.len() <= KEY_LIMIT, "a prefix is too long")?;
@@ -197,20 +197,20 @@ impl Ring {
         }
     }
 
-    fn outcome(&self, outcome: &Outcome) -> Checked {
+    fn outcome(&self, outcome: &Outcome) -> Validation {
         match outcome {
             Outcome::Found(content) => value(content),
             Outcome::Listed(listing) => {
-                each(&listing.keys, PAGE_STAMPS, |(id, key)| self.key_at(*id, key))?;
+                each(&listing.keys, PAGE_KEYS, |(id, key)| self.item_key(*id, key))?;
                 listing.next.iter().try_for_each(|(id, key)| self.cursor(*id, key))
             }
-            Outcome::Declined(Decline::NotMine(peer)) => self.peer(peer),
+            Outcome::Rejected(Rejection::NotResponsible(peer)) => self.peer(peer),
             Outcome::Located
             | Outcome::Missing
             | Outcome::Saved
             | Outcome::Exists
             | Outcome::Removed
-            | Outcome::Declined(Decline::Unready | Decline::Busy | Decline::Full) => Ok(()),
+            | Outcome::Rejected(Rejection::NotReady | Rejection::Busy | Rejection::Full) => Ok(()),
         }
     }
 }

@@ -6,43 +6,43 @@ use std::sync::Arc;
 
 use chassis::server::status::{Parsed, wrong};
 use chord_protocol::{
-    Circle, Hop, Id, KEY_LIMIT, Key, PAGE_STAMPS, Peer, Reason, VALUE_LIMIT, Value,
+    Hop, Id, IdSpace, KEY_LIMIT, Key, PAGE_KEYS, Peer, Reason, VALUE_LIMIT, Value,
 };
 use proto::ensemble::chord::v1 as pb;
 
-use crate::identity::Ring;
+use crate::id_scheme::RingConfig;
 
 const ADDRESS_LIMIT: usize = 255;
 
 /// Validates an address of the form `host:port`.
 pub(crate) fn address(field: &str, text: &str) -> Parsed<Arc<str>> {
-    let refuse = |reason: &str| Err(wrong(field, format!("{text:?} {reason}")));
+    let invalid = |reason: &str| Err(wrong(field, format!("{text:?} {reason}")));
     if text.len() > ADDRESS_LIMIT {
         let reason = format!("{} bytes; at most {ADDRESS_LIMIT}", text.len());
         return Err(wrong(field, reason));
     }
     let Some((host, port)) = text.rsplit_once(':') else {
-        return refuse("is not a host and port, such as 127.0.0.1:5001");
+        return invalid("is not a host and port, such as 127.0.0.1:5001");
     };
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let good = match inner {
+    let is_valid_host = match inner {
         Some(inner) => inner.parse::<Ipv6Addr>().is_ok(),
         None => !host.is_empty() && host.bytes().all(plain),
     };
     match port.parse::<u16>() {
-        _ if !good => refuse("has a missing or malformed host"),
+        _ if !is_valid_host => invalid("has a missing or malformed host"),
         Ok(1..) => Ok(text.into()),
-        Ok(0) | Err(_) => refuse("has no port from 1 to 65535"),
+        Ok(0) | Err(_) => invalid("has no port from 1 to 65535"),
     }
 }
 
-pub(crate) fn place(field: &str, number: u64, circle: Circle) -> Parsed<Id> {
-    let (id, last) = (Id(number), circle.last());
-    if circle.contains(id) {
+pub(crate) fn id(field: &str, number: u64, id_space: IdSpace) -> Parsed<Id> {
+    let (id, last) = (Id(number), id_space.last());
+    if id_space.contains(id) {
         return Ok(id);
     }
-    Err(wrong(field, format!("{number}; ids have {} bits: 0 to {last}", circle.bits())))
+    Err(wrong(field, format!("{number}; ids have {} bits: 0 to {last}", id_space.bits())))
 }
 
 /// Copies the bytes, so that a stored key does not keep the whole request in memory.
@@ -69,27 +69,27 @@ pub(crate) fn prefix(bytes: &[u8]) -> Parsed<Key> {
 }
 
 /// The start of a page. An empty key is before all others with the same id.
-pub(crate) fn cursor(after: &pb::Place, ring: &Ring) -> Parsed<(Id, Key)> {
-    let id = place("id", after.id, ring.circle)?;
+pub(crate) fn cursor(after: &pb::ItemKey, ring: &RingConfig) -> Parsed<(Id, Key)> {
+    let id = id("id", after.id, ring.id_space)?;
     let key = copy("key", &after.key, KEY_LIMIT)?;
     let expected = ring.key(&key);
     match key.is_empty() || expected == id {
         true => Ok((id, key)),
-        false => Err(wrong("id", format!("{id}, but {expected} is the place of the key"))),
+        false => Err(wrong("id", format!("{id}, but {expected} is the id of the key"))),
     }
 }
 
-/// The most keys of a page; 0 means the default.
+/// The maximum number of keys of a page; 0 means the default.
 pub(crate) fn limit(limit: u32) -> Parsed<usize> {
     match limit as usize {
-        0 => Ok(PAGE_STAMPS),
-        limit @ 1..=PAGE_STAMPS => Ok(limit),
-        limit => Err(wrong("limit", format!("{limit}; at most {PAGE_STAMPS}"))),
+        0 => Ok(PAGE_KEYS),
+        limit @ 1..=PAGE_KEYS => Ok(limit),
+        limit => Err(wrong("limit", format!("{limit}; at most {PAGE_KEYS}"))),
     }
 }
 
-pub(crate) fn encode_place((id, key): (Id, Key)) -> pb::Place {
-    pb::Place { id: id.0, key }
+pub(crate) fn encode_item_key((id, key): (Id, Key)) -> pb::ItemKey {
+    pb::ItemKey { id: id.0, key }
 }
 
 pub(crate) fn encode_peer(peer: &Peer) -> pb::Peer {
@@ -112,8 +112,10 @@ pub(crate) fn encode_hop(hop: &Hop) -> pb::Hop {
         peer: Some(encode_peer(&hop.peer)),
         reason: reason.into(),
         index,
-        took_us: hop.took.map(|took| u64::try_from(took.as_micros()).unwrap_or(u64::MAX)),
-        answered: hop.answered,
+        latency_us: hop
+            .latency
+            .map(|latency| u64::try_from(latency.as_micros()).unwrap_or(u64::MAX)),
+        responded: hop.responded,
     }
 }
 

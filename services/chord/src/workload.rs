@@ -15,19 +15,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{self, Error};
 
-/// Each client saves so many keys, and then only finds them.
+/// Each client saves this many keys, and then only finds them.
 const KEYS: u64 = 200;
 /// The time for the ring to repair itself after the faults.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The proof of the hash table.
+/// The fault test of the hash table.
 pub static WORKLOAD: Workload = Workload {
     system: "chord",
     about: "Clients save keys and find them again. In the end, all saved keys are read.",
     client: |client| Box::pin(save_and_find(client)),
     finish: Some(|client| Box::pin(read_saved(client))),
-    judge: |history| vec![loses_nothing(history), returns_saved_values(history)],
+    judge: |history| vec![no_lost_keys(history), returns_saved_values(history)],
     faults: NemesisConfig {
         role: "chord-node",
         kinds: FaultKind::ALL,
@@ -110,32 +110,35 @@ fn key(call: &Call) -> &str {
     call.input["key"].as_str().unwrap_or_default()
 }
 
-fn loses_nothing(history: &History) -> CheckResult {
+fn no_lost_keys(history: &History) -> CheckResult {
     let read = history.answered("read");
-    let read = read.map(|(place, call, answer)| (key(call), (place, answer["found"].is_string())));
+    let read =
+        read.map(|(index, call, response)| (key(call), (index, response["found"].is_string())));
     let read: BTreeMap<_, _> = read.collect();
     let (mut checked, mut violation) = (0, None);
-    for (place, call, _) in history.answered("save").filter(|_| !read.is_empty()) {
+    for (index, call, _) in history.answered("save").filter(|_| !read.is_empty()) {
         checked += 1;
-        let (reason, reading) = match read.get(key(call)) {
+        let (reason, read_index) = match read.get(key(call)) {
             Some((_, true)) => continue,
-            Some((reading, false)) => ("was saved, and is missing in the end", Some(*reading)),
-            None => ("was saved, and no node answers for it in the end", None),
+            Some((read_index, false)) => {
+                ("was saved, and is missing in the end", Some(*read_index))
+            }
+            None => ("was saved, and no node serves it in the end", None),
         };
         violation = violation.or_else(|| {
-            let calls = [place].into_iter().chain(reading).collect();
+            let calls = [index].into_iter().chain(read_index).collect();
             Some(Violation { reason: format!("{} {reason}", key(call)), calls })
         });
     }
     let title = "No saved key is lost while fewer than three nodes fail at once";
-    CheckResult::new("chord/loses-nothing", title, checked, violation)
+    CheckResult::new("chord/no-lost-keys", title, checked, violation)
 }
 
 fn returns_saved_values(history: &History) -> CheckResult {
     let title = "A key that is found has the value that was saved";
-    history.check_responses("chord/saved-values", title, |input, answer| {
+    history.check_responses("chord/saved-values", title, |input, response| {
         let key = input["key"].as_str().unwrap_or_default();
-        match answer["found"].as_str() {
+        match response["found"].as_str() {
             Some(found) if found != value(key) => Err(format!("{key} has the value {found:?}")),
             Some(_) | None => Ok(()),
         }

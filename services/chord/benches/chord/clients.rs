@@ -1,5 +1,5 @@
-//! Clients in a closed loop: each sends a request to a random node, waits for the answer, and sends
-//! the next one.
+//! Clients in a closed loop: each sends a request to a random node, waits for the response, and
+//! sends the next one.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// What the clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Work {
+pub(super) enum Operation {
     /// Find existing keys.
     Find,
     /// Save new keys.
@@ -60,7 +60,7 @@ impl Path {
 #[derive(Clone, Debug)]
 pub(super) struct Clients {
     nodes: Vec<NodeServiceClient<Channel>>,
-    /// The same connections, for [`Work::Relay`].
+    /// The same connections, for [`Operation::Relay`].
     relays: Vec<OverlayNodeClient<Channel>>,
     addresses: [String; NODES],
     /// The keys to find.
@@ -81,15 +81,15 @@ impl Clients {
         Ok(Self { nodes, relays, addresses, keys, paths: Arc::default() })
     }
 
-    /// Sets the paths of the next requests to the paths of these answers.
-    pub(super) fn follow(&mut self, answers: &Tally) {
-        self.paths = answers.paths.iter().copied().map(Path).collect();
+    /// Sets the paths of the next requests to the paths of these responses.
+    pub(super) fn follow(&mut self, responses: &Tally) {
+        self.paths = responses.paths.iter().copied().map(Path).collect();
     }
 
-    /// Sends requests for this long. Later answers do not count.
+    /// Sends requests for this long. Later responses do not count.
     pub(super) async fn run(
         &self,
-        work: Work,
+        operation: Operation,
         clients: usize,
         length: Duration,
         seed: usize,
@@ -99,7 +99,7 @@ impl Clients {
         for client in 0..clients {
             // Each client of each round has its own random numbers.
             let random = StdRng::seed_from_u64((seed << 16 | client) as u64);
-            running.spawn(self.clone().client(work, random, end));
+            running.spawn(self.clone().client(operation, random, end));
         }
         Tally::collect(running, length).await
     }
@@ -108,26 +108,26 @@ impl Clients {
     pub(super) async fn round(
         &self,
         rounds: &mut Rounds,
-        work: Work,
+        operation: Operation,
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<()> {
         let seed = (rounds.count() + 1) << 8 | clients;
-        rounds.run(self.run(work, clients, length, seed)).await
+        rounds.run(self.run(operation, clients, length, seed)).await
     }
 
-    async fn client(mut self, work: Work, mut random: StdRng, end: Instant) -> Tally {
+    async fn client(mut self, operation: Operation, mut random: StdRng, end: Instant) -> Tally {
         let mut tally = Tally::default();
         loop {
             let sent = Instant::now();
-            let outcome = self.request(work, &mut random).await;
-            let answered = Instant::now();
-            if answered >= end {
+            let outcome = self.request(operation, &mut random).await;
+            let received = Instant::now();
+            if received >= end {
                 return tally;
             }
             match outcome {
                 Ok(path) => {
-                    tally.answer(answered - sent);
+                    tally.answer(received - sent);
                     tally.paths.push(path.0);
                 }
                 Err(status) => tally.fail(status).await,
@@ -135,30 +135,30 @@ impl Clients {
         }
     }
 
-    /// Sends one request, and checks the answer.
-    async fn request(&mut self, work: Work, random: &mut StdRng) -> Result<Path, Status> {
+    /// Sends one request, and checks the response.
+    async fn request(&mut self, operation: Operation, random: &mut StdRng) -> Result<Path, Status> {
         let node = random.random_range(0..NODES);
-        match work {
-            Work::Save => self.save(node, key(random)).await,
-            Work::Find => {
+        match operation {
+            Operation::Save => self.save(node, key(random)).await,
+            Operation::Find => {
                 let key = self.keys.choose(random).expect("there are keys").clone();
                 let request = pb::FindRequest { key, ..pb::FindRequest::default() };
-                let answer = self.nodes[node].find(request).await?.into_inner();
-                match answer.value {
-                    Some(value) if value == ROUTED_ANSWER.as_bytes() => self.path(answer.path),
+                let response = self.nodes[node].find(request).await?.into_inner();
+                match response.value {
+                    Some(value) if value == ROUTED_ANSWER.as_bytes() => self.path(response.path),
                     _ => Err(Status::internal("a key does not have the value that was saved")),
                 }
             }
-            Work::Relay => self.relay(random).await,
+            Operation::Relay => self.relay(random).await,
         }
     }
 
     async fn save(&mut self, node: usize, key: Bytes) -> Result<Path, Status> {
         let value = Bytes::from_static(ROUTED_ANSWER.as_bytes());
         let request = pb::SaveRequest { key, value, ..pb::SaveRequest::default() };
-        let answer = self.nodes[node].save(request).await?.into_inner();
-        match answer.saved {
-            true => self.path(answer.path),
+        let response = self.nodes[node].save(request).await?.into_inner();
+        match response.saved {
+            true => self.path(response.path),
             false => Err(Status::internal("a new key exists already")),
         }
     }
@@ -171,14 +171,14 @@ impl Clients {
         let first = nodes.pop().expect("a path has a node");
         let hops = nodes.iter().map(usize::to_string).collect();
         let request = compat::Request { payload, hops };
-        let answer = self.relays[first].forward(request).await?.into_inner();
-        match answer.result == ROUTED_ANSWER && answer.hops.len() == path.len() {
+        let response = self.relays[first].forward(request).await?.into_inner();
+        match response.result == ROUTED_ANSWER && response.hops.len() == path.len() {
             true => Ok(path),
             false => Err(Status::internal("the relay did not follow the path")),
         }
     }
 
-    /// The nodes that an answer names.
+    /// The nodes that a response names.
     fn path(&self, path: Option<pb::Path>) -> Result<Path, Status> {
         let hops = path.map(|path| path.hops).unwrap_or_default();
         let index = |hop: &pb::Hop| {
@@ -187,7 +187,7 @@ impl Clients {
         };
         match hops.iter().map(index).collect::<Option<Vec<_>>>() {
             Some(nodes) if !nodes.is_empty() => Ok(Path::new(nodes)),
-            _ => Err(Status::internal("the path of an answer names an unknown node")),
+            _ => Err(Status::internal("the path of a response names an unknown node")),
         }
     }
 

@@ -10,9 +10,9 @@ use testing::commands::Shell;
 
 /// The nodes of a ring.
 pub(super) const NODES: usize = 6;
-/// m: six nodes need no more than 256 places.
+/// m: six nodes need no more than 256 ids.
 const BITS: &str = "8";
-/// r: the copies of each key beside the first.
+/// r: the number of replicas of each key, in addition to the responsible node.
 pub(super) const REPLICAS: usize = 3;
 
 /// Six processes. Dropping this kills them.
@@ -28,20 +28,20 @@ impl Cluster {
     /// Starts our registry and nodes, and waits until all know each other. The nodes start one
     /// after another, so that each always gets the same id.
     pub(super) async fn ours() -> anyhow::Result<Self> {
-        let [registrar] = free_addresses();
+        let [registry_address] = free_addresses();
         let binary = env!("CARGO_BIN_EXE_chord-registry");
-        let mut registry = start("registry", binary, [registrar.to_string(), BITS.into()])?;
-        registry.serving(registrar, POLL_INTERVAL).await?;
+        let mut registry = start("registry", binary, [registry_address.to_string(), BITS.into()])?;
+        registry.serving(registry_address, POLL_INTERVAL).await?;
         let addresses = free_addresses();
         let mut cluster = Self { registry: Some(registry), processes: Vec::new(), addresses };
         for (index, address) in addresses.iter().enumerate() {
             let binary = env!("CARGO_BIN_EXE_chord-node");
-            let arguments = [registrar.to_string(), address.to_string()];
+            let arguments = [registry_address.to_string(), address.to_string()];
             let mut node = start(&format!("node {}", index + 1), binary, arguments)?;
             node.serving(*address, POLL_INTERVAL).await?;
             cluster.processes.push(node);
         }
-        cluster.settled().await?;
+        cluster.wait_until_stable().await?;
         Ok(cluster)
     }
 
@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     /// Waits until all nodes agree on the ring.
-    async fn settled(&self) -> anyhow::Result<()> {
+    async fn wait_until_stable(&self) -> anyhow::Result<()> {
         let addresses = self.addresses.map(|address| address.to_string());
         let shell = Shell::new(&chord::COMMANDS, &addresses);
         let checked = shell.run("check --strict --within 60").await;

@@ -6,33 +6,33 @@ use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::load::Tally;
 use testing::bench::rounds::Rounds;
 
-use super::Pace;
-use super::clients::{Clients, Path, Work, keys};
+use super::Schedule;
+use super::clients::{Clients, Operation, Path, keys};
 use super::cluster::Cluster;
 
 /// The numbers of clients, with a section for each.
 pub(super) const CLIENTS: [usize; 3] = [1, 16, 64];
 const GOAL: Goal = Goal::RatioAtLeast(0.8);
-pub(super) const SHARES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
+pub(super) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 /// What limits the rate when no core is saturated.
 pub(super) const LIMIT: &str = "limited by the network's round trips";
 
-pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
+pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let (ours, relay) = (Cluster::ours().await?, Cluster::relay().await?);
-    let keys = keys(pace.keys);
+    let keys = keys(schedule.keys);
     let clients = Clients::connect(&ours, keys.clone()).await?;
     let mut relay_clients = Clients::connect(&relay, keys).await?;
     clients.fill().await?;
     let mut sections = Vec::new();
     for count in CLIENTS {
-        relay_clients.follow(&clients.run(Work::Find, count, pace.warm_up, 0).await?);
-        relay_clients.run(Work::Relay, count, pace.warm_up, 0).await?;
+        relay_clients.follow(&clients.run(Operation::Find, count, schedule.warm_up, 0).await?);
+        relay_clients.run(Operation::Relay, count, schedule.warm_up, 0).await?;
         let mut rounds = Rounds::new(&ours.processes);
         let mut peer = Rounds::new(&relay.processes);
-        for _ in 0..pace.rounds {
-            clients.round(&mut rounds, Work::Find, count, pace.round).await?;
+        for _ in 0..schedule.rounds {
+            clients.round(&mut rounds, Operation::Find, count, schedule.round).await?;
             relay_clients.follow(rounds.last().expect("a round has just ended"));
-            relay_clients.round(&mut peer, Work::Relay, count, pace.round).await?;
+            relay_clients.round(&mut peer, Operation::Relay, count, schedule.round).await?;
         }
         sections.push(section(count, &rounds, &peer));
     }
@@ -45,19 +45,19 @@ fn section(clients: usize, ours: &Rounds, peer: &Rounds) -> Section {
     let mut section = Section::new(title, "a bare tonic relay with the same paths");
     section.add(ours.beside(peer, "finds").goal(GOAL));
     let (sum, peer_sum) = (ours.sum(), peer.sum());
-    let shares = SHARES.map(|(_, share)| share);
-    let latencies = sum.latency_ms(shares).into_iter().zip(peer_sum.latency_ms(shares));
-    for ((name, _), (ours, peer)) in SHARES.iter().zip(latencies) {
+    let quantiles = PERCENTILES.map(|(_, quantile)| quantile);
+    let latencies = sum.latency_ms(quantiles).into_iter().zip(peer_sum.latency_ms(quantiles));
+    for ((name, _), (ours, peer)) in PERCENTILES.iter().zip(latencies) {
         section.add(Figure::new(format!("latency {name}"), "ms", ours).against(peer));
     }
     let (nodes, peer_nodes) = (mean_nodes(&sum), mean_nodes(&peer_sum));
     section.add(Figure::new("nodes on the path", "", nodes).against(peer_nodes));
     let (cost, peer_cost) = (ours.cost_us(), peer.cost_us());
-    for (index, who) in ["the six", "the client"].into_iter().enumerate() {
-        let figure = Figure::new(format!("processor time each, {who}"), "µs", cost[index]);
+    for (index, label) in ["all nodes", "the client"].into_iter().enumerate() {
+        let figure = Figure::new(format!("CPU time per request, {label}"), "µs", cost[index]);
         section.add(figure.against(peer_cost[index]));
     }
-    let each = Figure::new("processor time each and node", "µs", cost[0] / nodes);
+    let each = Figure::new("CPU time per request and node", "µs", cost[0] / nodes);
     section.add(each.against(peer_cost[0] / peer_nodes));
     section.note(format!("ours: {}", ours.note(LIMIT)));
     section.note(format!("the relay: {}", peer.note(LIMIT)));

@@ -16,7 +16,7 @@ use testing::bench::{self, Options, peer::Peer};
 /// Measure the hash ring, and print each figure beside that of a peer
 ///
 /// All processes listen on loopback and end with the benchmark. It fails only when something cannot
-/// be measured, whatever the verdicts.
+/// be measured, whether or not the goals are met.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -29,7 +29,7 @@ struct Cli {
 /// What can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Memory and processor time without requests
+    /// Memory and CPU time without requests
     Idle,
     /// Finds per second and their latency, beside the relay
     Finds,
@@ -37,9 +37,9 @@ enum Part {
     Saves,
 }
 
-/// How long and how often everything is measured.
+/// The number and duration of the measurements.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
+struct Schedule {
     rounds: usize,
     round: Duration,
     warm_up: Duration,
@@ -48,7 +48,7 @@ struct Pace {
     keys: usize,
 }
 
-impl Pace {
+impl Schedule {
     const THOROUGH: Self = Self {
         rounds: 5,
         round: Duration::from_secs(3),
@@ -67,15 +67,15 @@ impl Pace {
 
 fn main() -> ExitCode {
     let Cli { options, peer } = Cli::parse();
-    let pace = if options.quick { Pace::QUICK } else { Pace::THOROUGH };
+    let schedule = if options.quick { Schedule::QUICK } else { Schedule::THOROUGH };
     bench::run(async {
         if let Some(peer) = peer {
             return peer.run().await;
         }
         let measure = async |part| match part {
-            Part::Idle => idle::measure(pace).await,
-            Part::Finds => finds::measure(pace).await,
-            Part::Saves => saves::measure(pace).await,
+            Part::Idle => idle::measure(schedule).await,
+            Part::Finds => finds::measure(schedule).await,
+            Part::Saves => saves::measure(schedule).await,
         };
         options.measure(measure).await
     })

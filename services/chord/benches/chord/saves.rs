@@ -1,38 +1,40 @@
-//! Saves of new keys: rate and latency. A save is answered once the key is on its node and on three
-//! more. There is no peer that does the same.
+//! Saves of new keys: rate and latency. A save is acknowledged once the key is on its node and on
+//! three more. There is no peer that does the same.
 
 use testing::bench::figures::{Figure, Section};
 use testing::bench::rounds::Rounds;
 use testing::bench::spread::Spread;
 
-use super::Pace;
-use super::clients::{Clients, Work, keys};
+use super::Schedule;
+use super::clients::{Clients, Operation, keys};
 use super::cluster::{Cluster, REPLICAS};
-use super::finds::{CLIENTS, LIMIT, SHARES, mean_nodes};
+use super::finds::{CLIENTS, LIMIT, PERCENTILES, mean_nodes};
 
-pub(super) async fn measure(pace: Pace) -> anyhow::Result<Vec<Section>> {
+pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let cluster = Cluster::ours().await?;
     let clients = Clients::connect(&cluster, keys(1)).await?;
     let title = format!("save a value of 64 bytes through a random node of six, r = {REPLICAS}");
     let mut section = Section::new(title, "");
     for count in CLIENTS {
-        clients.run(Work::Save, count, pace.warm_up, count).await?;
+        clients.run(Operation::Save, count, schedule.warm_up, count).await?;
         let mut rounds = Rounds::new(&cluster.processes);
-        for _ in 0..pace.rounds {
-            clients.round(&mut rounds, Work::Save, count, pace.round).await?;
+        for _ in 0..schedule.rounds {
+            clients.round(&mut rounds, Operation::Save, count, schedule.round).await?;
         }
-        let who = format!("clients: {count}");
-        section.add(Figure::new(format!("{who}, saves"), "a second", rounds.rate()));
+        let label = format!("clients: {count}");
+        section.add(Figure::new(format!("{label}, saves"), "per second", rounds.rate()));
         let sum = rounds.sum();
-        for ((name, _), latency) in SHARES.iter().zip(sum.latency_ms(SHARES.map(|(_, at)| at))) {
-            section.add(Figure::new(format!("{who}, latency {name}"), "ms", latency));
+        for ((name, _), latency) in
+            PERCENTILES.iter().zip(sum.latency_ms(PERCENTILES.map(|(_, at)| at)))
+        {
+            section.add(Figure::new(format!("{label}, latency {name}"), "ms", latency));
         }
         let [cost, _] = rounds.cost_us();
-        section.add(Figure::new(format!("{who}, processor time each, the six"), "µs", cost));
+        section.add(Figure::new(format!("{label}, CPU time per request, all nodes"), "µs", cost));
         let Spread { min, max, .. } = Spread::of(rounds.rates());
         let nodes = mean_nodes(&sum);
         section.note(format!(
-            "{who}: {min:.0} to {max:.0} a second, {nodes:.2} nodes on the path; {}",
+            "{label}: {min:.0} to {max:.0} per second, {nodes:.2} nodes on the path; {}",
             rounds.note(LIMIT)
         ));
     }

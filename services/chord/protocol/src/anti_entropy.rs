@@ -1,22 +1,25 @@
 //! Anti-entropy: finds and repairs the differences between two nodes.
 //!
 //! One node sends the fingerprint of an interval. If the other has a different one, it returns the
-//! fingerprints of the parts. The first node then sends the stamps of each part that differs, page
-//! by page. The other requests the items that it lacks, and returns those that the first one lacks.
-//! At the end they compare once more.
+//! fingerprints of the buckets. The first node then sends the versions of each bucket that differs,
+//! page by page. The other node requests the items that it lacks, and returns those that the first
+//! one lacks. At the end they compare once more.
 //!
 //! In every maintenance round, a node compares its own interval with all successors (Cates calls
-//! this *local maintenance*), as it does before it first answers requests. If a node has items that
+//! this *local maintenance*), as it does before it first serves requests. If a node has items that
 //! belong neither to itself nor to a node that replicates to it, it offers them to their owner, and
 //! deletes them when the owner has them all (*global maintenance*).
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use protocol::Outbox;
 
 use crate::lookup::Goal;
-use crate::{Answer, Chord, Fingerprint, Id, Interval, Key, Page, Peer, Purpose, Question};
+use crate::{
+    Chord, Fingerprint, Id, Interval, Key, Page, Peer, PeerRequest, PeerResponse, Purpose,
+};
 
 /// Comparisons of one repair, after which the next maintenance round continues.
 const ROUNDS_LIMIT: u32 = 8;
@@ -24,6 +27,15 @@ const ROUNDS_LIMIT: u32 = 8;
 const PRIMARY_TICKS: u32 = 12;
 const PRIMARIES_LIMIT: usize = 64;
 
+/// A node that replicates its keys to this one.
+#[derive(Debug)]
+pub(crate) struct Primary {
+    /// The interval for which it is responsible.
+    interval: Interval,
+    last_compared: Duration,
+}
+
+/// A comparison with one peer that is in progress.
 #[derive(Debug)]
 pub(crate) struct Repair {
     interval: Interval,
@@ -32,9 +44,9 @@ pub(crate) struct Repair {
     after: Option<(Id, Key)>,
     /// The last key of the page that was sent, and whether to send the page again.
     up_to: Option<(Id, Key)>,
-    again: bool,
-    /// Whether the peer has no room.
-    refused: bool,
+    resend: bool,
+    /// Whether the peer has no space.
+    rejected: bool,
     rounds: u32,
 }
 
@@ -55,17 +67,17 @@ impl Chord {
         for peer in self.successors.clone() {
             self.compare(&peer, own, out);
         }
-        let patience = self.config.stabilise * PRIMARY_TICKS;
-        self.primaries.retain(|_, (_, at)| self.now < *at + patience);
-        let primaries = self.primaries.values().map(|(interval, _)| *interval);
-        let kept = std::iter::once(own).chain(primaries).collect::<Vec<_>>();
+        let ttl = self.config.stabilize_interval * PRIMARY_TICKS;
+        self.primaries.retain(|_, primary| self.now < primary.last_compared + ttl);
+        let primaries = self.primaries.values().map(|primary| primary.interval);
+        let retained = std::iter::once(own).chain(primaries).collect::<Vec<_>>();
         // A new node does not yet know which nodes replicate to it.
         if u64::from(PRIMARY_TICKS) < self.ticks
             && self.ready.is_some()
-            && let Some((place, _)) = self.store.first_outside(&kept)
+            && let Some((id, _)) = self.store.first_outside(&retained)
             && !self.is_offering()
         {
-            self.find_owner(place, out);
+            self.find_owner(id, out);
         }
     }
 
@@ -84,20 +96,20 @@ impl Chord {
 
     fn send_fingerprint(&mut self, peer: &Peer, interval: Interval, out: &mut Outbox<Self>) {
         let fingerprint = self.store.fingerprint(interval);
-        self.ask(
+        self.send_request(
             peer,
-            Question::Compare { interval, fingerprint },
+            PeerRequest::Compare { interval, fingerprint },
             Purpose::Repair(RepairKind::Sync),
             out,
         );
     }
 
     /// The owner of a misplaced item was found. Offers all items from there up to the owner.
-    pub(crate) fn offer(&mut self, peer: &Peer, place: Id, out: &mut Outbox<Self>) {
-        let before = Id(place.0.wrapping_sub(1) & self.circle.last().0);
+    pub(crate) fn offer(&mut self, peer: &Peer, id: Id, out: &mut Outbox<Self>) {
+        let before = Id(id.0.wrapping_sub(1) & self.id_space.last().0);
         let interval = Interval::new(before, peer.id);
         let mut repair = Repair::new(interval);
-        repair.ranges.extend(interval.ranges(self.circle));
+        repair.ranges.extend(interval.ranges(self.id_space));
         self.repairs.insert((peer.id, RepairKind::Offer), repair);
         self.next_page(peer, RepairKind::Offer, out);
     }
@@ -112,47 +124,48 @@ impl Chord {
         if interval.to == from.id
             && (self.primaries.len() < PRIMARIES_LIMIT || self.primaries.contains_key(&from.id))
         {
-            self.primaries.insert(from.id, (interval, self.now));
+            self.primaries.insert(from.id, Primary { interval, last_compared: self.now });
         }
         let same = self.store.fingerprint(interval) == fingerprint;
         (!same).then(|| self.store.fingerprints(interval))
     }
 
-    pub(crate) fn on_reconcile(&mut self, from: &Peer, page: &Page) -> Answer {
-        if let Some((_, at)) = self.primaries.get_mut(&from.id) {
-            *at = self.now;
+    pub(crate) fn on_reconcile(&mut self, from: &Peer, page: &Page) -> PeerResponse {
+        if let Some(primary) = self.primaries.get_mut(&from.id) {
+            primary.last_compared = self.now;
         }
         let own = self.own_interval().filter(|_| self.is_member());
-        let is_own = |id: Id| own.is_some_and(|own| own.contains(id, self.circle));
-        if page.offer && !page.stamps.iter().all(|(id, _, _)| is_own(*id)) {
+        let is_own = |id: Id| own.is_some_and(|own| own.contains(id, self.id_space));
+        if page.offer && !page.versions.iter().all(|(id, _, _)| is_own(*id)) {
             // The sender deletes what it has offered, so only the owner may accept it.
-            return Answer::Kept(false);
+            return PeerResponse::Replicated(false);
         }
-        let (wants, news, more) = self.store.reconcile(page, self.now, self.config.remembers);
-        Answer::Reconciled { wants, news, more }
+        let (missing_keys, newer_items, more) =
+            self.store.reconcile(page, self.now, self.config.tombstone_ttl);
+        PeerResponse::Reconciled { missing_keys, newer_items, more }
     }
 
     pub(crate) fn on_repair(
         &mut self,
         from: &Peer,
         kind: RepairKind,
-        answer: Answer,
+        response: PeerResponse,
         out: &mut Outbox<Self>,
     ) {
-        match answer {
-            Answer::Compared(None) => self.on_same(from, out),
-            Answer::Compared(Some(parts)) => self.on_different(from, parts, out),
-            Answer::Reconciled { wants, news, more } => {
-                for item in news {
-                    if self.circle.contains(item.id) {
-                        self.store.merge(item, self.now, self.config.remembers);
+        match response {
+            PeerResponse::Compared(None) => self.on_same(from, out),
+            PeerResponse::Compared(Some(buckets)) => self.on_different(from, buckets, out),
+            PeerResponse::Reconciled { missing_keys, newer_items, more } => {
+                for item in newer_items {
+                    if self.id_space.contains(item.id) {
+                        self.store.merge(item, self.now, self.config.tombstone_ttl);
                     }
                 }
-                self.send_items(from, kind, &wants, more, out);
+                self.send_items(from, kind, &missing_keys, more, out);
             }
-            Answer::Kept(true) => self.page_done(from, kind, out),
-            Answer::Kept(false) => self.on_refused(from, kind, out),
-            Answer::Described(_) | Answer::Stepped(_) | Answer::Performed(_) => {
+            PeerResponse::Replicated(true) => self.page_done(from, kind, out),
+            PeerResponse::Replicated(false) => self.on_rejected(from, kind, out),
+            PeerResponse::Info(_) | PeerResponse::NextHop(_) | PeerResponse::Executed(_) => {
                 self.totals.ignored += 1;
             }
         }
@@ -174,19 +187,19 @@ impl Chord {
     /// This node has all items of the peer in the interval.
     fn finish_comparison(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
         let Some(repair) = self.repairs.remove(&(peer.id, RepairKind::Sync)) else { return };
-        if self.own_interval().is_some_and(|own| repair.interval.covers(own, self.circle)) {
+        if self.own_interval().is_some_and(|own| repair.interval.covers(own, self.id_space)) {
             self.synced.insert(peer.id);
             self.try_become_ready(out);
         }
         self.on_keys_fetched(peer, out);
     }
 
-    /// The peer has no room, or is not the owner of what was offered. Its own items are still
+    /// The peer has no space, or is not the owner of what was offered. Its own items are still
     /// fetched, because it may have the only copy.
-    fn on_refused(&mut self, peer: &Peer, kind: RepairKind, out: &mut Outbox<Self>) {
+    fn on_rejected(&mut self, peer: &Peer, kind: RepairKind, out: &mut Outbox<Self>) {
         match self.repairs.get_mut(&(peer.id, kind)) {
             Some(repair) if kind == RepairKind::Sync => {
-                repair.refused = true;
+                repair.rejected = true;
                 self.next_page(peer, kind, out);
             }
             Some(_) | None => self.abandon(peer, kind, out),
@@ -196,7 +209,7 @@ impl Chord {
     fn on_different(
         &mut self,
         peer: &Peer,
-        parts: Vec<(u32, Fingerprint)>,
+        buckets: Vec<(u32, Fingerprint)>,
         out: &mut Outbox<Self>,
     ) {
         let Some(repair) = self.repairs.get_mut(&(peer.id, RepairKind::Sync)) else { return };
@@ -208,10 +221,10 @@ impl Chord {
             return self.on_keys_fetched(peer, out);
         }
         let ours = self.store.fingerprints(interval).into_iter().collect::<BTreeMap<_, _>>();
-        let theirs = parts.into_iter().filter(|(part, _)| self.store.has_part(*part));
+        let theirs = buckets.into_iter().filter(|(bucket, _)| self.store.has_bucket(*bucket));
         let theirs = theirs.collect::<BTreeMap<_, _>>();
         let all = ours.keys().chain(theirs.keys()).copied();
-        let differing = all.filter(|part| ours.get(part) != theirs.get(part)).collect();
+        let differing = all.filter(|bucket| ours.get(bucket) != theirs.get(bucket)).collect();
         repair.ranges.extend(self.store.cover(interval, &differing));
         self.next_page(peer, RepairKind::Sync, out);
     }
@@ -222,7 +235,7 @@ impl Chord {
         let Some((first, last)) = repair.ranges.front().copied() else {
             let interval = repair.interval;
             return match kind {
-                RepairKind::Sync if repair.refused => self.finish_comparison(peer, out),
+                RepairKind::Sync if repair.rejected => self.finish_comparison(peer, out),
                 RepairKind::Sync => self.send_fingerprint(peer, interval, out),
                 RepairKind::Offer => {
                     self.repairs.remove(&(peer.id, kind));
@@ -232,7 +245,7 @@ impl Chord {
         };
         let page = self.store.page(first, last, repair.after.clone(), kind == RepairKind::Offer);
         repair.up_to.clone_from(&page.up_to);
-        self.ask(peer, Question::Reconcile(page), Purpose::Repair(kind), out);
+        self.send_request(peer, PeerRequest::Reconcile(page), Purpose::Repair(kind), out);
     }
 
     /// Sends the items of the page that the peer lacks.
@@ -240,28 +253,28 @@ impl Chord {
         &mut self,
         peer: &Peer,
         kind: RepairKind,
-        wants: &[(Id, Key)],
+        missing_keys: &[(Id, Key)],
         more: bool,
         out: &mut Outbox<Self>,
     ) {
         let Some(repair) = self.repairs.get_mut(&(peer.id, kind)) else { return };
-        if repair.refused {
-            repair.again = more;
+        if repair.rejected {
+            repair.resend = more;
             return self.page_done(peer, kind, out);
         }
-        if wants.is_empty() && !more {
+        if missing_keys.is_empty() && !more {
             if kind == RepairKind::Offer {
                 self.delete_offered_page(peer);
             }
             return self.page_done(peer, kind, out);
         }
-        let (items, all) = self.store.items(wants, self.now, self.config.remembers);
-        repair.again = more || !all;
+        let (items, all) = self.store.items(missing_keys, self.now, self.config.tombstone_ttl);
+        repair.resend = more || !all;
         if items.is_empty() {
             return self.page_done(peer, kind, out);
         }
         self.totals.repaired += items.len() as u64;
-        self.ask(peer, Question::Keep(items), Purpose::Repair(kind), out);
+        self.send_request(peer, PeerRequest::Replicate(items), Purpose::Repair(kind), out);
     }
 
     /// Deletes the items of a page that their owner has.
@@ -269,19 +282,20 @@ impl Chord {
         let Some(repair) = self.repairs.get(&(peer.id, RepairKind::Offer)) else { return };
         let Some((first, last)) = repair.ranges.front().copied() else { return };
         let page = self.store.page(first, last, repair.after.clone(), true);
-        let primaries = self.primaries.values().map(|(interval, _)| *interval);
-        let kept = self.own_interval().into_iter().chain(primaries).filter(|_| self.is_member());
-        let kept = kept.collect::<Vec<_>>();
-        for (id, key, _) in page.stamps {
-            if !kept.iter().any(|interval| interval.contains(id, self.circle)) {
-                self.store.forget(&(id, key));
+        let primaries = self.primaries.values().map(|primary| primary.interval);
+        let retained =
+            self.own_interval().into_iter().chain(primaries).filter(|_| self.is_member());
+        let retained = retained.collect::<Vec<_>>();
+        for (id, key, _) in page.versions {
+            if !retained.iter().any(|interval| interval.contains(id, self.id_space)) {
+                self.store.delete(&(id, key));
             }
         }
     }
 
     fn page_done(&mut self, peer: &Peer, kind: RepairKind, out: &mut Outbox<Self>) {
         let Some(repair) = self.repairs.get_mut(&(peer.id, kind)) else { return };
-        if !std::mem::take(&mut repair.again) {
+        if !std::mem::take(&mut repair.resend) {
             repair.after = repair.up_to.take();
             if repair.after.is_none() {
                 repair.ranges.pop_front();
@@ -304,8 +318,8 @@ impl Repair {
             ranges: VecDeque::new(),
             after: None,
             up_to: None,
-            again: false,
-            refused: false,
+            resend: false,
+            rejected: false,
             rounds: 0,
         }
     }

@@ -1,50 +1,57 @@
-//! Failure detection: a node counts as dead after several successive timeouts. That may be wrong,
-//! so it is remembered and retried now and then, because it may belong to a part of the ring that
-//! was cut off.
+//! The failure detector: a node is suspected after several consecutive timeouts, and then treated
+//! as dead. A suspicion may be wrong, for example during a partition, so suspected nodes are
+//! retried periodically.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use protocol::{Outbox, RequestId};
 
-use crate::{Chord, Event, Id, Peer, Purpose, Question};
+use crate::{Chord, Event, Id, Peer, PeerRequest, Purpose};
 
-/// The most suspected nodes; the oldest are forgotten first.
-const LOST_LIMIT: usize = 64;
+/// The maximum number of suspected nodes; the oldest are forgotten first.
+const SUSPECTED_LIMIT: usize = 64;
 const CONTACTS_LIMIT: usize = 256;
 /// Maintenance rounds during which a node that left is remembered, because others may still name
 /// it.
 const LEFT_TICKS: u32 = 10;
 
+/// The consecutive timeouts of one node.
 #[derive(Debug, Default)]
-pub(crate) struct Suspicion {
-    /// The successive timeouts of each node, and when the last one was counted.
-    strikes: BTreeMap<Id, (u32, Duration)>,
+struct Timeouts {
+    count: u32,
+    /// When the last one was counted.
+    last: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FailureDetector {
+    timeouts: BTreeMap<Id, Timeouts>,
     /// Suspected nodes, the oldest first.
-    lost: VecDeque<Peer>,
+    suspected: VecDeque<Peer>,
     /// Nodes that have left, and until when to remember them.
     left: BTreeMap<Id, Duration>,
 }
 
-impl Suspicion {
-    pub(crate) fn lost(&self) -> impl Iterator<Item = &Peer> {
-        self.lost.iter()
+impl FailureDetector {
+    pub(crate) fn suspected(&self) -> impl Iterator<Item = &Peer> {
+        self.suspected.iter()
     }
 
-    /// Whether a node answered its last question.
+    /// Whether a node responded to its last request.
     pub(crate) fn is_responsive(&self, id: Id) -> bool {
-        !self.strikes.contains_key(&id)
+        !self.timeouts.contains_key(&id)
     }
 
     pub(crate) fn is_gone(&self, id: Id) -> bool {
-        self.left.contains_key(&id) || self.lost.iter().any(|peer| peer.id == id)
+        self.left.contains_key(&id) || self.suspected.iter().any(|peer| peer.id == id)
     }
 
     /// Removes a node from the suspected ones. Returns whether it was one.
-    pub(crate) fn remove_lost(&mut self, id: Id) -> bool {
-        let before = self.lost.len();
-        self.lost.retain(|peer| peer.id != id);
-        self.lost.len() < before
+    pub(crate) fn remove_suspected(&mut self, id: Id) -> bool {
+        let before = self.suspected.len();
+        self.suspected.retain(|peer| peer.id != id);
+        self.suspected.len() < before
     }
 
     pub(crate) fn remove_left(&mut self, id: Id) {
@@ -52,23 +59,23 @@ impl Suspicion {
     }
 
     /// The suspected node whose last retry is the longest ago.
-    fn next_lost(&mut self) -> Option<Peer> {
-        self.lost.rotate_left(usize::from(!self.lost.is_empty()));
-        self.lost.back().cloned()
+    fn next_suspected(&mut self) -> Option<Peer> {
+        self.suspected.rotate_left(usize::from(!self.suspected.is_empty()));
+        self.suspected.back().cloned()
     }
 
-    fn add_lost(&mut self, peer: Peer) {
-        self.strikes.remove(&peer.id);
-        self.lost.retain(|known| known.id != peer.id);
-        if self.lost.len() == LOST_LIMIT {
-            self.lost.pop_front();
+    fn add_suspected(&mut self, peer: Peer) {
+        self.timeouts.remove(&peer.id);
+        self.suspected.retain(|known| known.id != peer.id);
+        if self.suspected.len() == SUSPECTED_LIMIT {
+            self.suspected.pop_front();
         }
-        self.lost.push_back(peer);
+        self.suspected.push_back(peer);
     }
 
     fn add_left(&mut self, id: Id, until: Duration) {
-        self.strikes.remove(&id);
-        self.lost.retain(|known| known.id != id);
+        self.timeouts.remove(&id);
+        self.suspected.retain(|known| known.id != id);
         self.left.insert(id, until);
     }
 
@@ -84,32 +91,33 @@ impl Suspicion {
 impl Chord {
     /// Clears the suspicion of a node that has sent a message.
     pub(crate) fn mark_alive(&mut self, from: &Peer, out: &mut Outbox<Self>) {
-        self.suspicion.strikes.remove(&from.id);
+        self.detector.timeouts.remove(&from.id);
         if self.leaves_without_successor() {
-            // The node may take over the keys. It remains suspected until it has said so.
+            // The node may take over the keys. It remains suspected until it has confirmed that it
+            // is a member.
             if !self.has_pending(from.id) {
-                self.ask(from, Question::Describe, Purpose::Probe, out);
+                self.send_request(from, PeerRequest::GetInfo, Purpose::Probe, out);
             }
             return;
         }
-        if self.suspicion.remove_lost(from.id) {
-            Self::emit(Event::Returned(from.clone()), out);
+        if self.detector.remove_suspected(from.id) {
+            Self::emit(Event::SuspicionCleared(from.clone()), out);
         }
         // The node may be the new successor if it is a member.
         if self.is_member() && self.is_before_successor(from.id) && !self.has_pending(from.id) {
-            self.ask(from, Question::Describe, Purpose::Candidate, out);
+            self.send_request(from, PeerRequest::GetInfo, Purpose::Candidate, out);
         }
     }
 
     pub(crate) fn has_pending(&self, id: Id) -> bool {
-        self.pending.values().any(|asked| asked.peer.id == id)
+        self.pending.values().any(|sent| sent.peer.id == id)
     }
 
-    /// Detects that this process was suspended. Another node may have answered for its interval
+    /// Detects that this process was suspended. Another node may have served its interval
     /// meanwhile, so the successor must accept it again and the replicas must be compared before it
     /// continues.
     pub(crate) fn detect_suspension(&mut self) {
-        let longest = self.config.stabilise + self.config.patience;
+        let longest = self.config.stabilize_interval + self.config.rpc_timeout;
         if self.now <= self.last_tick + longest || self.successors.is_empty() {
             return;
         }
@@ -120,23 +128,23 @@ impl Chord {
     }
 
     pub(crate) fn on_timeout(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
-        let Some(asked) = self.pending.get(&request_id) else { return };
-        let (peer, asked_at) = (asked.peer.clone(), asked.since);
-        self.on_no_answer(request_id, out);
-        self.count_timeout(&peer, asked_at, out);
+        let Some(sent) = self.pending.get(&request_id) else { return };
+        let (peer, sent_at) = (sent.peer.clone(), sent.since);
+        self.on_no_response(request_id, out);
+        self.count_timeout(&peer, sent_at, out);
     }
 
-    /// The link to a node broke, so all pending questions to it have failed.
+    /// The link to a node broke, so all pending requests to it have failed.
     pub(crate) fn on_unreachable(&mut self, id: Id, out: &mut Outbox<Self>) {
-        let lost = |asked: &crate::PendingQuestion| asked.peer.id == id;
-        let request_ids = self.pending.iter().filter(|(_, asked)| lost(asked));
+        let is_affected = |sent: &crate::PendingRpc| sent.peer.id == id;
+        let request_ids = self.pending.iter().filter(|(_, sent)| is_affected(sent));
         let request_ids = request_ids.map(|(request_id, _)| *request_id).collect::<Vec<_>>();
         let known = self.known_peer(id).or_else(|| {
-            let asked = self.pending.get(request_ids.first()?)?;
-            Some(asked.peer.clone())
+            let sent = self.pending.get(request_ids.first()?)?;
+            Some(sent.peer.clone())
         });
         for request_id in request_ids {
-            self.on_no_answer(request_id, out);
+            self.on_no_response(request_id, out);
         }
         if let Some(peer) = known {
             self.count_timeout(&peer, self.now, out);
@@ -149,70 +157,75 @@ impl Chord {
         ours.chain(self.fingers.all()).find(|peer| peer.id == id).cloned()
     }
 
-    /// Counts the timeout of a question. The node is pinged again at once, or suspected after too
-    /// many. Questions that were sent before the last timeout do not count, because one short pause
-    /// makes all of them time out. So others suspect a suspended node only after a time that it
-    /// notices itself.
-    fn count_timeout(&mut self, peer: &Peer, asked_at: Duration, out: &mut Outbox<Self>) {
-        if self.suspicion.is_gone(peer.id) || self.known_peer(peer.id).is_none() {
+    /// Counts the timeout of a request. The node is pinged again at once, or suspected after too
+    /// many. Requests that were sent before the last timeout do not count, because one short pause
+    /// makes all of them time out. So a suspended node is only suspected after a pause that is long
+    /// enough for `detect_suspension`.
+    fn count_timeout(&mut self, peer: &Peer, sent_at: Duration, out: &mut Outbox<Self>) {
+        if self.detector.is_gone(peer.id) || self.known_peer(peer.id).is_none() {
             return;
         }
-        let (strikes, last) = self.suspicion.strikes.entry(peer.id).or_default();
-        if asked_at < *last {
+        let timeouts = self.detector.timeouts.entry(peer.id).or_default();
+        if sent_at < timeouts.last {
             return;
         }
-        *strikes += 1;
-        *last = self.now;
-        if self.config.strikes <= *strikes {
+        timeouts.count += 1;
+        timeouts.last = self.now;
+        if self.config.max_timeouts <= timeouts.count {
             self.suspect(peer, out);
         } else {
-            self.ask(peer, Question::Describe, Purpose::Ping, out);
+            self.send_request(peer, PeerRequest::GetInfo, Purpose::Ping, out);
         }
     }
 
     fn suspect(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
-        self.totals.suspected += 1;
+        self.totals.suspicions += 1;
         Self::emit(Event::Suspected(peer.clone()), out);
-        self.suspicion.add_lost(peer.clone());
+        self.detector.add_suspected(peer.clone());
         self.primaries.remove(&peer.id);
         self.remove_peer(peer, &[], out);
     }
 
     /// Removes a node that has left, or whose address belongs to another node.
-    pub(crate) fn mark_as_left(&mut self, peer: &Peer, instead: &[Peer], out: &mut Outbox<Self>) {
-        self.suspicion.add_left(peer.id, self.now + self.config.stabilise * LEFT_TICKS);
+    pub(crate) fn mark_as_left(
+        &mut self,
+        peer: &Peer,
+        replacements: &[Peer],
+        out: &mut Outbox<Self>,
+    ) {
+        self.detector.add_left(peer.id, self.now + self.config.stabilize_interval * LEFT_TICKS);
         self.primaries.remove(&peer.id);
-        self.remove_peer(peer, instead, out);
+        self.remove_peer(peer, replacements, out);
     }
 
     /// The address of this peer belongs to another node. The peer stays a contact, because an
     /// outdated DNS entry may be the reason.
-    pub(crate) fn on_mistaken(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
+    pub(crate) fn on_wrong_peer(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
         let known = self.known_peer(peer.id);
-        if known.is_some_and(|known| known == *peer) || self.suspicion.is_gone(peer.id) {
+        if known.is_some_and(|known| known == *peer) || self.detector.is_gone(peer.id) {
             self.mark_as_left(peer, &[], out);
         }
-        let asked = self.pending.iter().filter(|(_, asked)| asked.peer == *peer);
-        for request_id in asked.map(|(request_id, _)| *request_id).collect::<Vec<_>>() {
-            self.on_no_answer(request_id, out);
+        let sent = self.pending.iter().filter(|(_, sent)| sent.peer == *peer);
+        for request_id in sent.map(|(request_id, _)| *request_id).collect::<Vec<_>>() {
+            self.on_no_response(request_id, out);
         }
     }
 
     pub(crate) fn set_contacts(&mut self, peers: Vec<Peer>) {
-        let strangers = peers
+        let valid = peers
             .into_iter()
-            .filter(|peer| peer.id != self.config.me.id && self.circle.contains(peer.id));
-        let peers = strangers.take(CONTACTS_LIMIT).collect::<Vec<_>>();
+            .filter(|peer| peer.id != self.config.me.id && self.id_space.contains(peer.id));
+        let peers = valid.take(CONTACTS_LIMIT).collect::<Vec<_>>();
         if !peers.is_empty() {
             self.contacts = peers;
         }
     }
 
     pub(crate) fn probe(&mut self, out: &mut Outbox<Self>) {
-        if let Some(peer) = self.suspicion.next_lost()
+        if let Some(peer) = self.detector.next_suspected()
             && !self.has_pending(peer.id)
         {
-            self.ask(&peer, Question::Describe, Purpose::Probe, out);
+            self.send_request(&peer, PeerRequest::GetInfo, Purpose::Probe, out);
         }
     }
 }

@@ -1,41 +1,40 @@
-//! The finger table: finger i of a node is the first node at or after `node + 2^i` (figure 5 of the
-//! paper). Maintenance refreshes one finger after another; one lookup often settles several.
+//! The finger table: finger i of a node is the first node at or after `node + 2^i` (section IV-D of
+//! the paper). `fix_fingers` refreshes one finger after another; one lookup often determines
+//! several.
 
 use protocol::Outbox;
 
 use crate::lookup::Goal;
-use crate::{Chord, Circle, Id, Peer, Reason};
+use crate::{Chord, FingerRun, Id, IdSpace, Peer, Reason};
 
 #[derive(Debug)]
-pub(crate) struct Fingers {
-    circle: Circle,
+pub(crate) struct FingerTable {
+    id_space: IdSpace,
     me: Peer,
     /// Index 0 is the successor. A finger that goes all the way round is the node itself.
     nodes: Vec<Option<Peer>>,
     next: u32,
-    refreshing: bool,
+    fixing: bool,
 }
 
-impl Fingers {
-    pub(crate) fn new(circle: Circle, me: Peer) -> Self {
-        let nodes = vec![None; circle.bits() as usize];
-        Self { circle, me, nodes, next: 0, refreshing: false }
+impl FingerTable {
+    pub(crate) fn new(id_space: IdSpace, me: Peer) -> Self {
+        let nodes = vec![None; id_space.bits() as usize];
+        Self { id_space, me, nodes, next: 0, fixing: false }
     }
 
     pub(crate) fn get(&self, index: u32) -> Option<&Peer> {
         self.nodes.get(index as usize)?.as_ref()
     }
 
-    /// Runs of equal fingers: first index, length, and node.
-    pub(crate) fn runs(&self) -> Vec<(u32, u32, Peer)> {
-        let mut runs = Vec::<(u32, u32, Peer)>::new();
+    /// The table, with adjacent equal fingers combined.
+    pub(crate) fn runs(&self) -> Vec<FingerRun> {
+        let mut runs = Vec::<FingerRun>::new();
         for (index, node) in (0u32..).zip(&self.nodes) {
             let Some(peer) = node else { continue };
             match runs.last_mut() {
-                Some((first, count, last)) if last == peer && *first + *count == index => {
-                    *count += 1;
-                }
-                Some(_) | None => runs.push((index, 1, peer.clone())),
+                Some(run) if run.peer == *peer && run.index + run.count == index => run.count += 1,
+                Some(_) | None => runs.push(FingerRun { index, count: 1, peer: peer.clone() }),
             }
         }
         runs
@@ -67,17 +66,17 @@ impl Fingers {
     /// Sets finger `index`, and all later fingers that start at or before the same node.
     fn set(&mut self, index: u32, peer: &Peer) {
         let reach = self.reach(peer);
-        let later = (index + 1..self.circle.bits()).take_while(|index| 1_u64 << index <= reach);
+        let later = (index + 1..self.id_space.bits()).take_while(|index| 1_u64 << index <= reach);
         let last = later.last().unwrap_or(index);
         for node in &mut self.nodes[index as usize..=last as usize] {
             *node = Some(peer.clone());
         }
-        self.next = (last + 1) % self.circle.bits();
+        self.next = (last + 1) % self.id_space.bits();
     }
 
     /// The distance to a node; the whole circle for the node itself.
     fn reach(&self, peer: &Peer) -> u64 {
-        match self.circle.distance(self.me.id, peer.id) {
+        match self.id_space.distance(self.me.id, peer.id) {
             0 => u64::MAX,
             distance => distance,
         }
@@ -91,20 +90,21 @@ impl Fingers {
 }
 
 impl Chord {
-    /// Refreshes the next fingers, up to the first one that needs a lookup.
-    pub(crate) fn refresh_fingers(&mut self, out: &mut Outbox<Self>) {
-        if self.successors.is_empty() || !self.is_member() || self.fingers.refreshing {
+    /// The paper's `fix_fingers`: refreshes the next fingers, up to the first one that needs a
+    /// lookup.
+    pub(crate) fn fix_fingers(&mut self, out: &mut Outbox<Self>) {
+        if self.successors.is_empty() || !self.is_member() || self.fingers.fixing {
             return;
         }
-        for _ in 0..self.circle.bits() {
+        for _ in 0..self.id_space.bits() {
             let index = self.fingers.next;
-            let begin = self.circle.finger(self.config.me.id, index);
+            let begin = self.id_space.finger_start(self.config.me.id, index);
             match self.next_hop(begin, &[]) {
                 Some((peer, Reason::Responsible)) => {
                     self.fingers.set(index, &peer);
                 }
                 Some((peer, _)) => {
-                    self.fingers.refreshing = true;
+                    self.fingers.fixing = true;
                     return self.look_up_through(&peer, begin, Goal::Finger(index), out);
                 }
                 None => return,
@@ -116,13 +116,13 @@ impl Chord {
     }
 
     pub(crate) fn on_finger(&mut self, index: u32, found: Option<&Peer>) {
-        self.fingers.refreshing = false;
+        self.fingers.fixing = false;
         match found {
-            Some(peer) if !self.suspicion.is_gone(peer.id) => {
+            Some(peer) if !self.detector.is_gone(peer.id) => {
                 self.fingers.set(index, peer);
             }
             // Skip this finger until the next turn.
-            Some(_) | None => self.fingers.next = (index + 1) % self.circle.bits(),
+            Some(_) | None => self.fingers.next = (index + 1) % self.id_space.bits(),
         }
     }
 }

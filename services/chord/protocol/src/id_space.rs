@@ -1,4 +1,4 @@
-//! The identifier circle: distances and intervals (section IV-A of the paper).
+//! The identifier circle: distances and intervals (section IV-B of the paper).
 
 use std::fmt::{self, Debug, Display};
 
@@ -34,20 +34,20 @@ impl From<Id> for NodeId {
     }
 }
 
-/// An identifier circle with 2^m positions.
+/// The identifier space, or identifier circle: the ids 0 to 2^m − 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Circle {
+pub struct IdSpace {
     bits: u32,
 }
 
-impl Circle {
-    /// A circle with 2^`bits` positions.
+impl IdSpace {
+    /// An identifier space with 2^`bits` ids.
     ///
     /// # Panics
     ///
     /// Unless `bits` is 1 to 64.
     pub fn new(bits: u32) -> Self {
-        assert!((1..=64).contains(&bits), "a circle has 2^1 to 2^64 places, not 2^{bits}");
+        assert!((1..=64).contains(&bits), "an id has 1 to 64 bits, not {bits}");
         Self { bits }
     }
 
@@ -79,7 +79,7 @@ impl Circle {
 
     /// The start of finger `index` of a node: `node + 2^index`, for `index` from 0 to m − 1.
     #[must_use]
-    pub fn finger(self, node: Id, index: u32) -> Id {
+    pub fn finger_start(self, node: Id, index: u32) -> Id {
         self.after(node, 1 << index)
     }
 
@@ -113,29 +113,29 @@ impl Interval {
     }
 
     /// Whether an id is in the interval.
-    pub fn contains(self, id: Id, circle: Circle) -> bool {
-        let steps = circle.distance(self.after, id);
-        self.after == self.to || (0 < steps && steps <= circle.distance(self.after, self.to))
+    pub fn contains(self, id: Id, id_space: IdSpace) -> bool {
+        let steps = id_space.distance(self.after, id);
+        self.after == self.to || (0 < steps && steps <= id_space.distance(self.after, self.to))
     }
 
     /// Whether all of `other` is in the interval.
-    pub fn covers(self, other: Self, circle: Circle) -> bool {
+    pub fn covers(self, other: Self, id_space: IdSpace) -> bool {
         if self.after == self.to {
             return true;
         }
-        let length = circle.distance(self.after, self.to);
-        let begin = circle.distance(self.after, other.after);
-        let end = circle.distance(self.after, other.to);
+        let length = id_space.distance(self.after, self.to);
+        let begin = id_space.distance(self.after, other.after);
+        let end = id_space.distance(self.after, other.to);
         other.after != other.to && begin < end && end <= length
     }
 
     /// The interval as one or two inclusive ranges of numbers.
-    pub fn ranges(self, circle: Circle) -> impl Iterator<Item = (Id, Id)> {
+    pub fn ranges(self, id_space: IdSpace) -> impl Iterator<Item = (Id, Id)> {
         // Ids outside the circle wrap.
-        let (first, to) = (circle.after(self.after, 1), circle.after(self.to, 0));
+        let (first, to) = (id_space.after(self.after, 1), id_space.after(self.to, 0));
         let (one, two) = match first <= to {
             true => ((first, to), None),
-            false => ((first, circle.last()), Some((Id(0), to))),
+            false => ((first, id_space.last()), Some((Id(0), to))),
         };
         std::iter::once(one).chain(two)
     }
@@ -148,54 +148,58 @@ mod tests {
     const SMALL: u32 = 3;
 
     #[test]
-    fn intervals_of_a_small_circle_match_a_walk() {
-        let circle = Circle::new(SMALL);
+    fn intervals_of_a_small_id_space_match_a_walk() {
+        let id_space = IdSpace::new(SMALL);
         for after in 0..8 {
             for to in 0..8 {
                 let interval = Interval::new(Id(after), Id(to));
                 let mut inside = Vec::new();
-                let mut place = Id(after);
+                let mut position = Id(after);
                 loop {
-                    place = circle.after(place, 1);
-                    inside.push(place);
-                    if place == interval.to {
+                    position = id_space.after(position, 1);
+                    inside.push(position);
+                    if position == interval.to {
                         break;
                     }
                 }
                 let mut ranged = Vec::new();
-                for (first, last) in interval.ranges(circle) {
+                for (first, last) in interval.ranges(id_space) {
                     ranged.extend((first.0..=last.0).map(Id));
                 }
                 assert_eq!(ranged, inside, "{interval:?}");
                 for id in (0..8).map(Id) {
                     assert_eq!(
-                        interval.contains(id, circle),
+                        interval.contains(id, id_space),
                         inside.contains(&id),
                         "{id} in {interval:?}"
                     );
                     let between =
                         inside.contains(&id) && (id != interval.to) && id != interval.after;
                     assert_eq!(
-                        circle.is_between(id, interval.after, interval.to),
+                        id_space.is_between(id, interval.after, interval.to),
                         between,
                         "{id} {interval:?}"
                     );
                 }
                 for other in (0..64).map(|n| Interval::new(Id(n / 8), Id(n % 8))) {
-                    let all = (0..8).map(Id).filter(|id| other.contains(*id, circle));
+                    let all = (0..8).map(Id).filter(|id| other.contains(*id, id_space));
                     let expected = all.into_iter().all(|id| inside.contains(&id));
-                    assert_eq!(interval.covers(other, circle), expected, "{interval:?} {other:?}");
+                    assert_eq!(
+                        interval.covers(other, id_space),
+                        expected,
+                        "{interval:?} {other:?}"
+                    );
                 }
             }
         }
     }
 
     #[test]
-    fn largest_circle_wraps() {
-        let circle = Circle::new(64);
-        assert_eq!(circle.after(Id(u64::MAX), 1), Id(0));
-        assert_eq!(circle.distance(Id(u64::MAX), Id(1)), 2);
-        assert_eq!(circle.finger(Id(1), 63), Id((1 << 63) + 1));
-        assert!(Interval::new(Id(u64::MAX - 1), Id(0)).contains(Id(u64::MAX), circle));
+    fn largest_id_space_wraps() {
+        let id_space = IdSpace::new(64);
+        assert_eq!(id_space.after(Id(u64::MAX), 1), Id(0));
+        assert_eq!(id_space.distance(Id(u64::MAX), Id(1)), 2);
+        assert_eq!(id_space.finger_start(Id(1), 63), Id((1 << 63) + 1));
+        assert!(Interval::new(Id(u64::MAX - 1), Id(0)).contains(Id(u64::MAX), id_space));
     }
 }

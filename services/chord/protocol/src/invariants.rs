@@ -1,14 +1,14 @@
 //! Checks whether the members of a ring agree with each other.
 //!
 //! The simulator, `ensemble chord check` and the console use the same functions. Each function
-//! returns one sentence per mistake. [`Audit::one_ring`] must hold at any time; the others hold
-//! once the ring has come to rest.
+//! returns one sentence per violation. [`Invariants::one_ring`] must hold at any time; the others
+//! hold once the ring is stable.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::{Circle, Id, Peer};
+use crate::{Id, IdSpace, Peer};
 
 const IDS_LIMIT: usize = 16;
 
@@ -23,28 +23,28 @@ pub struct Member<'a> {
     pub successors: &'a [Peer],
     /// r: the length of a full successor list.
     pub replicas: usize,
-    /// Whether it answers requests for its interval.
+    /// Whether it serves its interval.
     pub ready: bool,
 }
 
 /// All members of a ring, by id.
 #[derive(Debug)]
-pub struct Audit<'a> {
-    circle: Circle,
+pub struct Invariants<'a> {
+    id_space: IdSpace,
     members: BTreeMap<Id, Member<'a>>,
     duplicates: Vec<Id>,
 }
 
-impl<'a> Audit<'a> {
+impl<'a> Invariants<'a> {
     /// Collects the members.
-    pub fn new(circle: Circle, all: impl IntoIterator<Item = Member<'a>>) -> Self {
+    pub fn new(id_space: IdSpace, all: impl IntoIterator<Item = Member<'a>>) -> Self {
         let (mut members, mut duplicates) = (BTreeMap::new(), Vec::new());
         for member in all {
             if members.insert(member.node.id, member).is_some() {
                 duplicates.push(member.node.id);
             }
         }
-        Self { circle, members, duplicates }
+        Self { id_space, members, duplicates }
     }
 
     /// Whether there are no members.
@@ -52,48 +52,49 @@ impl<'a> Audit<'a> {
         self.members.is_empty()
     }
 
-    /// Zave's invariant: there is one ring, it is in order, and every member that is not on it
-    /// leads to it.
+    /// Zave's invariant: there is exactly one ring (AtLeastOneRing, AtMostOneRing), it is in order
+    /// (OrderedRing), and every member that is not on it leads to it (ConnectedAppendages).
     pub fn one_ring(&self) -> Vec<String> {
         let duplicates = self.duplicates.iter().map(|id| format!("two nodes have the id {id}"));
-        let mut wrong: Vec<String> = duplicates.collect();
+        let mut violations: Vec<String> = duplicates.collect();
         let mut next = BTreeMap::new();
         for (id, member) in &self.members {
             match self.best_successor(member) {
                 Some(best) => drop(next.insert(*id, best)),
-                None => wrong.push(format!("{id} has no live successor")),
+                None => violations.push(format!("{id} has no live successor")),
             }
         }
         let rings = rings(&next);
         if rings.len() > 1 {
-            wrong.push(format!("there are {} rings", rings.len()));
-            wrong.extend(rings.iter().map(|ring| format!("one ring is {}", joined(ring, " → "))));
+            violations.push(format!("there are {} rings", rings.len()));
+            violations
+                .extend(rings.iter().map(|ring| format!("one ring is {}", joined(ring, " → "))));
         }
         for ring in rings {
-            let turns = self.turns(&ring);
-            if turns != 1 {
-                wrong.push(format!("{} wraps around {turns} times", joined(&ring, " → ")));
+            let wraps = self.wraps(&ring);
+            if wraps != 1 {
+                violations.push(format!("{} wraps around {wraps} times", joined(&ring, " → ")));
             }
         }
-        wrong
+        violations
     }
 
     /// The first successor that is a member. A node with fewer than r successors knows all others,
     /// so when those are dead it is its own successor.
     fn best_successor(&self, member: &Member) -> Option<Id> {
-        let lives = |peer: &&Peer| self.members.get(&peer.id).is_some_and(|it| it.node == *peer);
-        let best = member.successors.iter().find(lives).map(|peer| peer.id);
+        let is_alive = |peer: &&Peer| self.members.get(&peer.id).is_some_and(|it| it.node == *peer);
+        let best = member.successors.iter().find(is_alive).map(|peer| peer.id);
         best.or((member.successors.len() < member.replicas).then_some(member.node.id))
     }
 
     /// How many times a ring goes round the circle.
-    fn turns(&self, ring: &[Id]) -> u128 {
-        let steps = |(from, to)| match self.circle.distance(from, to) {
-            0 => 1 << self.circle.bits(),
+    fn wraps(&self, ring: &[Id]) -> u128 {
+        let steps = |(from, to)| match self.id_space.distance(from, to) {
+            0 => 1 << self.id_space.bits(),
             steps => u128::from(steps),
         };
         let next = ring.iter().copied().cycle().skip(1);
-        ring.iter().copied().zip(next).map(steps).sum::<u128>() >> self.circle.bits()
+        ring.iter().copied().zip(next).map(steps).sum::<u128>() >> self.id_space.bits()
     }
 
     /// Every member has the right successor list.
@@ -108,7 +109,7 @@ impl<'a> Audit<'a> {
         self.members.iter().filter_map(check).collect()
     }
 
-    /// Exactly one member answers for each id.
+    /// Exactly one member serves each id.
     pub fn owners(&self) -> Vec<String> {
         let check = |(id, member): (&Id, &Member)| {
             let expected = self.before(*id);
@@ -125,8 +126,8 @@ impl<'a> Audit<'a> {
     /// member by its id and the index from 0.
     pub fn fingers(&self, finger: impl Fn(Id, u32) -> Option<Id>) -> Vec<String> {
         let check = |id: &Id| {
-            (0..self.circle.bits()).find_map(|index| {
-                let begin = self.circle.finger(*id, index);
+            (0..self.id_space.bits()).find_map(|index| {
+                let begin = self.id_space.finger_start(*id, index);
                 let (expected, _) = self.members.range(begin..).chain(&self.members).next()?;
                 // A finger that points to the member itself may be missing.
                 let known = finger(*id, index).unwrap_or(*id);
@@ -139,10 +140,13 @@ impl<'a> Audit<'a> {
     }
 
     /// Every member that has seen a count knows the number of members.
-    pub fn member_counts(&self, counted: impl IntoIterator<Item = (Id, u64)>) -> Vec<String> {
+    pub fn member_counts(&self, member_count: impl IntoIterator<Item = (Id, u64)>) -> Vec<String> {
         let expected = self.members.len() as u64;
-        let wrong = counted.into_iter().filter(|(_, count)| *count != 0 && *count != expected);
-        wrong.map(|(id, count)| format!("{id} counted {count} members of {expected}")).collect()
+        let violations =
+            member_count.into_iter().filter(|(_, count)| *count != 0 && *count != expected);
+        violations
+            .map(|(id, count)| format!("{id} counted {count} members of {expected}"))
+            .collect()
     }
 
     fn after(&self, id: Id) -> impl Iterator<Item = Id> {
@@ -203,11 +207,11 @@ mod tests {
             let (predecessor, replicas, ready) = (None, 2, true);
             Member { node, predecessor, successors, replicas, ready }
         });
-        Audit::new(Circle::new(5), members).one_ring()
+        Invariants::new(IdSpace::new(5), members).one_ring()
     }
 
     #[test]
-    fn members_may_lead_to_the_ring() {
+    fn appendages_are_no_violation() {
         assert_eq!(one_ring(&[(7, &[])]), [""; 0]);
         assert_eq!(one_ring(&[(7, &[24])]), [""; 0], "the only other one is dead");
         // 16 has just joined, and 2 does not know it yet.
@@ -216,12 +220,12 @@ mod tests {
 
     #[test]
     fn separate_and_disordered_rings_are_violations() {
-        let wrong = one_ring(&[(2, &[24]), (16, &[25]), (24, &[2]), (25, &[16])]);
-        assert_eq!(wrong, ["there are 2 rings", "one ring is 2 → 24", "one ring is 16 → 25"]);
-        let wrong = one_ring(&[(2, &[24]), (24, &[16]), (16, &[25]), (25, &[2])]);
-        assert_eq!(wrong, ["2 → 24 → 16 → 25 wraps around 2 times"]);
-        let wrong = one_ring(&[(2, &[25, 26]), (16, &[24]), (24, &[16])]);
-        assert_eq!(wrong, ["2 has no live successor"]);
+        let violations = one_ring(&[(2, &[24]), (16, &[25]), (24, &[2]), (25, &[16])]);
+        assert_eq!(violations, ["there are 2 rings", "one ring is 2 → 24", "one ring is 16 → 25"]);
+        let violations = one_ring(&[(2, &[24]), (24, &[16]), (16, &[25]), (25, &[2])]);
+        assert_eq!(violations, ["2 → 24 → 16 → 25 wraps around 2 times"]);
+        let violations = one_ring(&[(2, &[25, 26]), (16, &[24]), (24, &[16])]);
+        assert_eq!(violations, ["2 has no live successor"]);
         assert_eq!(one_ring(&[(2, &[]), (2, &[])]), ["two nodes have the id 2"]);
     }
 }

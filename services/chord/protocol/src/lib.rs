@@ -8,54 +8,58 @@
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | [`vocabulary`](self) | the types of messages, requests and notices |
-//! | `circle` | identifiers, distances and intervals |
-//! | `joining` | how a node joins and leaves |
-//! | `ring` | predecessor and successors: stabilise and rectify, merging of separate rings |
-//! | `suspicion` | failure detection |
-//! | `fingers` | the finger table |
-//! | `lookup` | iterative and recursive lookups |
-//! | `keeping` | operations at the responsible node: find, save, remove, replicate |
-//! | `repair` | anti-entropy: finds and repairs differences between two nodes |
+//! | `types` | peers, items, versions, operations and their outcomes |
+//! | `message` | the messages between nodes |
+//! | `interface` | local requests, notifications and timers |
+//! | `id_space` | identifiers, distances and intervals |
+//! | `join_leave` | `create` and `join`, and the voluntary departure of a node |
+//! | `stabilization` | `stabilize`, `notify` (Zave's `rectify`), `check_predecessor`; ring merging |
+//! | `failure_detector` | failure detection |
+//! | `finger_table` | the finger table, and `fix_fingers` |
+//! | `lookup` | `find_successor`, iterative and recursive, and `closest_preceding_node` |
+//! | `replication` | operations at the responsible node: find, save, remove, replicate |
+//! | `anti_entropy` | finds and repairs differences between two nodes |
 //! | `store` | the items of a node, and their fingerprints |
 //! | `member_count` | counts the members by a message that goes once round the ring |
-//! | `audit` | checks whether members agree with each other: Zave's invariant |
+//! | `invariants` | checks whether members agree with each other: Zave's invariant |
 //!
 //! # Guarantees
 //!
-//! - The ring repairs itself while fewer than r successive nodes fail at once: there is one ordered
-//!   ring, and every member is on it or leads to it (Zave's invariant).
+//! - The ring repairs itself while fewer than r consecutive nodes fail at once: there is one
+//!   ordered ring, and every member is on it or leads to it (Zave's invariant).
 //! - An acknowledged save or remove is on r nodes, or on all nodes if there are fewer. It survives
-//!   while fewer than r successive nodes fail before the ring has repaired itself and copied their
+//!   while fewer than r consecutive nodes fail before the ring has repaired itself and copied their
 //!   keys again.
 //! - A key holds the value that was saved last. A save does not replace an existing value unless it
 //!   is an overwrite. Retries of a save have no further effect.
-//! - A node answers for its interval only after its successor has accepted it as predecessor and
-//!   all replicas have been compared. A node that was suspended repeats both steps.
+//! - A node serves its interval only after its successor has accepted it as predecessor and all
+//!   replicas have been compared. A node that was suspended repeats both steps.
 //! - The parts of a partitioned ring merge again, because each part remembers nodes of the other.
 //!
 //! # Limits
 //!
 //! Nothing is on disk, so keys are lost if all r replicas fail at once. A node that stores twice
 //! its limit rejects further copies, so those keys have one replica fewer. During a partition, or
-//! when a live node is suspected, two nodes may answer for the same key. If both accept a value,
-//! one of the two wins on all nodes. A removed key may return if a replica was unreachable for
-//! longer than `Config::remembers`. Nodes trust each other: a malicious node can corrupt the ring,
-//! so the service must check identities.
+//! when a live node is suspected, two nodes may serve the same key. If both accept a value, one of
+//! the two wins on all nodes. A removed key may return if a replica was unreachable for longer than
+//! `Config::tombstone_ttl`. Nodes trust each other: a byzantine node can corrupt the ring, so the
+//! service must check identities.
 
-mod audit;
-mod circle;
-mod fingers;
-mod joining;
-mod keeping;
+mod anti_entropy;
+mod failure_detector;
+mod finger_table;
+mod id_space;
+mod interface;
+mod invariants;
+mod join_leave;
 mod lookup;
 mod member_count;
-mod repair;
-mod ring;
+mod message;
+mod replication;
+mod stabilization;
 mod store;
-mod suspicion;
+mod types;
 mod view;
-mod vocabulary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -64,36 +68,41 @@ use protocol::{Input, Outbox, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-pub use self::audit::{Audit, Member};
-pub use self::circle::{Circle, Id, Interval};
-use self::fingers::Fingers;
-use self::joining::Joining;
-use self::keeping::{RecentWrites, Write};
-use self::lookup::{Goal, Lookup};
-use self::repair::{Repair, RepairKind};
-use self::store::Store;
-use self::suspicion::Suspicion;
-pub use self::view::{Totals, View};
-pub use self::vocabulary::{
-    Action, Answer, Body, Content, Decline, Description, Event, Fingerprint, Hop, Item, Joined,
-    Key, Listing, MemberCount, Message, Mode, Notification, Operation, Outcome, Page, Peer,
-    Performed, Question, Reason, Record, Refusal, Request, Route, Stamp, Timer, Value, WriteId,
+use self::anti_entropy::{Primary, Repair, RepairKind};
+use self::failure_detector::FailureDetector;
+use self::finger_table::FingerTable;
+pub use self::id_space::{Id, IdSpace, Interval};
+pub use self::interface::{
+    Event, Neighbours, Notification, OperationError, OperationResult, Record, Request, Timer,
 };
+pub use self::invariants::{Invariants, Member};
+use self::join_leave::Joining;
+use self::lookup::{Goal, Lookup};
+pub use self::message::{
+    Body, Fingerprint, MemberCount, Message, NodeInfo, Page, PeerRequest, PeerResponse, Route,
+};
+use self::replication::{Caller, RecentWrites, Write};
+use self::store::Store;
+pub use self::types::{
+    Action, Content, Hop, Item, Key, Listing, Mode, Operation, Outcome, Peer, Reason, Rejection,
+    Value, Version, WriteId,
+};
+pub use self::view::{FingerRun, Totals, View};
 
 /// The longest key, in bytes.
 pub const KEY_LIMIT: usize = 4 << 10;
 /// The longest value, in bytes.
 pub const VALUE_LIMIT: usize = 1 << 20;
-/// The most nodes on the path of a lookup.
+/// The maximum number of nodes on the path of a lookup.
 pub const HOPS_LIMIT: usize = 128;
-/// The most nodes that a lookup may exclude.
-pub const AVOID_LIMIT: usize = 32;
-/// The most successors that a node keeps.
+/// The maximum number of nodes that a lookup may exclude.
+pub const EXCLUDED_LIMIT: usize = 32;
+/// The maximum length of the successor list.
 pub const REPLICAS_LIMIT: usize = 16;
-/// The most bytes of items in one message, unless one item alone is longer.
+/// The maximum number of bytes of items in one message, unless one item alone is longer.
 pub const ITEMS_BYTES: usize = 1 << 20;
-/// The most stamps or keys in one page.
-pub const PAGE_STAMPS: usize = 512;
+/// The maximum number of keys in one page.
+pub const PAGE_KEYS: usize = 512;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -102,40 +111,42 @@ pub struct Config {
     pub me: Peer,
     /// m: the number of bits of an id, 1 to 64.
     pub bits: u32,
-    /// r: the number of successors, which also replicate the node's keys; 1 to [`REPLICAS_LIMIT`].
+    /// r: the length of the successor list. The successors also replicate the node's keys. 1 to
+    /// [`REPLICAS_LIMIT`].
     pub replicas: usize,
-    /// Time between two rounds of ring maintenance.
-    pub stabilise: Duration,
-    /// Timeout of a question to another node. A joining node waits longer if answers are late.
-    pub patience: Duration,
-    /// Successive timeouts after which a node counts as dead.
-    pub strikes: u32,
+    /// Time between two maintenance rounds: `stabilize`, `check_predecessor`, `fix_fingers` and
+    /// anti-entropy.
+    pub stabilize_interval: Duration,
+    /// Timeout of a request to another node. A joining node waits longer if responses are late.
+    pub rpc_timeout: Duration,
+    /// Consecutive timeouts after which a node counts as dead.
+    pub max_timeouts: u32,
     /// How long all contacts must be silent before the node starts a new ring; `None`: it never
     /// does. A node without contacts starts one at once.
-    pub founds_after: Option<Duration>,
+    pub create_after: Option<Duration>,
     /// Size of keys and values above which the node rejects saves.
     pub bytes_limit: u64,
-    /// How long a removed key is remembered.
-    pub remembers: Duration,
-    /// The most concurrent lookups; further operations are refused.
-    pub waiting_limit: usize,
+    /// How long the tombstone of a removed key is kept.
+    pub tombstone_ttl: Duration,
+    /// The maximum number of concurrent lookups; further operations are rejected.
+    pub max_lookups: usize,
 }
 
 impl Config {
     /// Timeouts for a local network, and limits for a small machine.
-    pub fn of(me: Peer, bits: u32) -> Self {
+    pub fn new(me: Peer, bits: u32) -> Self {
         Self {
             me,
             bits,
             replicas: 3,
-            stabilise: Duration::from_millis(500),
-            patience: Duration::from_millis(500),
-            strikes: 3,
+            stabilize_interval: Duration::from_millis(500),
+            rpc_timeout: Duration::from_millis(500),
+            max_timeouts: 3,
             // Even a live contact may need six seconds to accept the first link.
-            founds_after: Some(Duration::from_secs(8)),
+            create_after: Some(Duration::from_secs(8)),
             bytes_limit: 256 << 20,
-            remembers: Duration::from_secs(600),
-            waiting_limit: 4096,
+            tombstone_ttl: Duration::from_secs(600),
+            max_lookups: 4096,
         }
     }
 }
@@ -144,7 +155,7 @@ impl Config {
 enum Phase {
     /// Looking for its successor.
     Joining(Joining),
-    /// On the ring, or leading to it.
+    /// A ring member, or an appendage in Zave's terms: its successors lead to the ring.
     Member,
     /// Handing over its keys. These neighbours have not yet acknowledged that it leaves.
     Leaving(BTreeSet<Peer>),
@@ -153,31 +164,31 @@ enum Phase {
 }
 
 #[derive(Debug)]
-struct PendingQuestion {
+struct PendingRpc {
     peer: Peer,
     purpose: Purpose,
     since: Duration,
 }
 
-/// What the answer to a question is for.
+/// Why a request was sent, and thus how its response is handled.
 #[derive(Clone, Debug)]
 enum Purpose {
-    /// Tells the successor about this node, and asks for the successor's predecessor.
+    /// Notifies the successor of this node, and requests the successor's predecessor.
     Notify,
     /// Becomes the first successor if it is a member.
     Candidate,
     /// Checks whether the node is alive.
     Ping,
-    /// Looks for a lost part of the ring.
+    /// Retries a suspected node, which may be in another part of a partitioned ring.
     Probe,
     /// Becomes the successor when this node joins.
     Join,
     /// Acknowledges that this node leaves.
     Leave,
-    /// Belongs to the lookup with this ticket.
+    /// Belongs to the lookup with this request id.
     Lookup(RequestId),
     /// Replicates this write.
-    Copy((Id, Key), Stamp),
+    Replicate((Id, Key), Version),
     /// Compares and repairs keys.
     Repair(RepairKind),
 }
@@ -186,39 +197,39 @@ enum Purpose {
 #[derive(Debug)]
 pub struct Chord {
     config: Config,
-    circle: Circle,
+    id_space: IdSpace,
     random: StdRng,
     now: Duration,
     phase: Phase,
     wants_to_leave: bool,
     predecessor: Option<Peer>,
-    /// The predecessor if the current one turns out to be dead.
+    /// The candidate that replaces the predecessor if that turns out to be dead.
     next_predecessor: Option<Peer>,
-    /// At most r, in ring order; empty when the node is alone.
+    /// The successor list: at most r nodes, in ring order; empty when the node is alone.
     successors: Vec<Peer>,
-    fingers: Fingers,
-    suspicion: Suspicion,
+    fingers: FingerTable,
+    detector: FailureDetector,
     contacts: Vec<Peer>,
-    /// The last ticket. The first one is random, so that a restarted node does not reuse tickets.
-    last_ticket: u64,
-    pending: BTreeMap<RequestId, PendingQuestion>,
+    /// The first request id is random, so that a restarted node does not reuse ids.
+    last_request_id: u64,
+    pending: BTreeMap<RequestId, PendingRpc>,
     lookups: BTreeMap<RequestId, Lookup>,
-    /// From the tickets of local callers to those of their lookups.
+    /// Maps the request id of a local caller to that of its lookup.
     callers: BTreeMap<RequestId, RequestId>,
     store: Store,
     /// Saves and removes that wait for their replicas.
     writes: BTreeMap<(Id, Key), Write>,
     recent_writes: RecentWrites,
     repairs: BTreeMap<(Id, RepairKind), Repair>,
-    /// The nodes that replicate to this one: their interval, and when they last compared it.
-    primaries: BTreeMap<Id, (Interval, Duration)>,
+    /// The nodes that replicate their keys to this one.
+    primaries: BTreeMap<Id, Primary>,
     /// The successor that has accepted this node as its predecessor.
     accepted_by: Option<Id>,
     /// The successors whose copies have been compared since this node's interval last grew.
     synced: BTreeSet<Id>,
-    /// The interval for which this node answers requests.
+    /// The interval for which this node serves requests.
     ready: Option<Interval>,
-    /// Successors without room.
+    /// Successors that are full.
     full: BTreeSet<Id>,
     member_count: member_count::State,
     /// Number and time of the maintenance rounds.
@@ -234,27 +245,27 @@ impl Chord {
     ///
     /// If the id is outside the circle, or the number of replicas is out of range.
     pub fn new(config: Config, contacts: Vec<Peer>, mut random: StdRng) -> Self {
-        let circle = Circle::new(config.bits);
-        assert!(circle.contains(config.me.id), "node {} is outside its circle", config.me.id);
-        assert!((1..=REPLICAS_LIMIT).contains(&config.replicas), "1 to {REPLICAS_LIMIT} copies");
+        let id_space = IdSpace::new(config.bits);
+        assert!(id_space.contains(config.me.id), "node {} is outside the id space", config.me.id);
+        assert!((1..=REPLICAS_LIMIT).contains(&config.replicas), "1 to {REPLICAS_LIMIT} replicas");
         let contacts = contacts.into_iter().filter(|peer| peer.id != config.me.id).collect();
-        let last_ticket = random.random();
+        let last_request_id = random.random();
         Self {
-            circle,
+            id_space,
             now: Duration::ZERO,
             phase: Phase::Joining(Joining::default()),
             wants_to_leave: false,
             predecessor: None,
             next_predecessor: None,
             successors: Vec::new(),
-            fingers: Fingers::new(circle, config.me.clone()),
-            suspicion: Suspicion::default(),
+            fingers: FingerTable::new(id_space, config.me.clone()),
+            detector: FailureDetector::default(),
             contacts,
-            last_ticket,
+            last_request_id,
             pending: BTreeMap::new(),
             lookups: BTreeMap::new(),
             callers: BTreeMap::new(),
-            store: Store::new(circle),
+            store: Store::new(id_space),
             writes: BTreeMap::new(),
             recent_writes: RecentWrites::default(),
             repairs: BTreeMap::new(),
@@ -301,7 +312,7 @@ impl Chord {
         matches!(self.phase, Phase::Leaving(_) | Phase::Left)
     }
 
-    /// The interval for which the node answers requests, if it is ready.
+    /// The interval for which the node serves requests, if it is ready.
     pub fn ready(&self) -> Option<Interval> {
         self.ready
     }
@@ -326,8 +337,8 @@ impl Chord {
     }
 
     fn request_id(&mut self) -> RequestId {
-        self.last_ticket = self.last_ticket.wrapping_add(1);
-        RequestId(self.last_ticket)
+        self.last_request_id = self.last_request_id.wrapping_add(1);
+        RequestId(self.last_request_id)
     }
 
     fn send(&self, to: &Peer, body: Body, out: &mut Outbox<Self>) {
@@ -335,36 +346,53 @@ impl Chord {
         out.send(to.node(), message);
     }
 
-    /// Asks another node. `on_answer` or `on_no_answer` handles the result.
-    fn ask(&mut self, peer: &Peer, question: Question, purpose: Purpose, out: &mut Outbox<Self>) {
-        let request_id = self.await_answer(peer, purpose, out);
-        self.send(peer, Body::Question { request_id, question }, out);
+    /// Sends a request to another node. `on_peer_response` or `on_no_response` handles the result.
+    fn send_request(
+        &mut self,
+        peer: &Peer,
+        request: PeerRequest,
+        purpose: Purpose,
+        out: &mut Outbox<Self>,
+    ) {
+        let request_id = self.await_response(peer, purpose, out);
+        self.send(peer, Body::Request { request_id, request }, out);
     }
 
-    /// Registers a question and arms its timeout.
-    fn await_answer(&mut self, peer: &Peer, purpose: Purpose, out: &mut Outbox<Self>) -> RequestId {
+    /// Records a pending request and arms its timeout.
+    fn await_response(
+        &mut self,
+        peer: &Peer,
+        purpose: Purpose,
+        out: &mut Outbox<Self>,
+    ) -> RequestId {
         let request_id = self.request_id();
         self.pending
-            .insert(request_id, PendingQuestion { peer: peer.clone(), purpose, since: self.now });
-        out.arm(Timer::Patience(request_id), self.patience());
+            .insert(request_id, PendingRpc { peer: peer.clone(), purpose, since: self.now });
+        out.arm(Timer::Rpc(request_id), self.rpc_timeout());
         request_id
     }
 
-    fn answer(&self, to: &Peer, request_id: RequestId, answer: Answer, out: &mut Outbox<Self>) {
-        self.send(to, Body::Answer { request_id, answer }, out);
+    fn respond(
+        &self,
+        to: &Peer,
+        request_id: RequestId,
+        response: PeerResponse,
+        out: &mut Outbox<Self>,
+    ) {
+        self.send(to, Body::Response { request_id, response }, out);
     }
 
     fn emit(event: Event, out: &mut Outbox<Self>) {
         out.notify(Notification::Event(event));
     }
 
-    fn describe(&self) -> Description {
-        Description {
+    fn node_info(&self) -> NodeInfo {
+        NodeInfo {
             member: self.is_member(),
             leaving: self.is_leaving(),
             predecessor: self.predecessor.clone(),
             successors: self.successors.clone(),
-            room: self.store.bytes() < self.config.bytes_limit,
+            has_space: self.store.bytes() < self.config.bytes_limit,
         }
     }
 
@@ -376,10 +404,12 @@ impl Chord {
         }
         self.mark_alive(&from, out);
         match body {
-            Body::Question { request_id, question } => {
-                self.on_question(&from, request_id, question, out)
+            Body::Request { request_id, request } => {
+                self.on_peer_request(&from, request_id, request, out)
             }
-            Body::Answer { request_id, answer } => self.on_answer(&from, request_id, answer, out),
+            Body::Response { request_id, response } => {
+                self.on_peer_response(&from, request_id, response, out)
+            }
             Body::Route(route) => self.on_route(route, out),
             Body::Routed { request_id, outcome, path } => {
                 self.on_routed(request_id, outcome, path, out)
@@ -388,163 +418,171 @@ impl Chord {
         }
     }
 
-    fn on_question(
+    fn on_peer_request(
         &mut self,
         from: &Peer,
         request_id: RequestId,
-        question: Question,
+        request: PeerRequest,
         out: &mut Outbox<Self>,
     ) {
-        let answer = match question {
-            Question::Describe => Answer::Described(self.describe()),
-            Question::Notify => {
-                self.on_notify(from, out);
-                Answer::Described(self.describe())
+        let response = match request {
+            PeerRequest::GetInfo => PeerResponse::Info(self.node_info()),
+            PeerRequest::Notify => {
+                self.rectify(from, out);
+                PeerResponse::Info(self.node_info())
             }
-            Question::TakeOver(successors) => {
+            PeerRequest::PrepareLeave(successors) => {
                 if self.is_leaving() {
                     self.skip_leaving(from, &successors, out);
                 } else if self.predecessor.is_none() {
                     // The sender remains the predecessor until it has left.
-                    self.on_notify(from, out);
+                    self.rectify(from, out);
                 }
-                Answer::Described(self.describe())
+                PeerResponse::Info(self.node_info())
             }
-            Question::Leave { predecessor, successors } => {
+            PeerRequest::Leave { predecessor, successors } => {
                 self.on_leave(from, predecessor, successors, out);
-                Answer::Described(self.describe())
+                PeerResponse::Info(self.node_info())
             }
-            Question::Step { id: place, avoid, .. } => {
-                Answer::Stepped(self.next_hop(place, &avoid))
+            PeerRequest::NextHop { id, excluded, .. } => {
+                PeerResponse::NextHop(self.next_hop(id, &excluded))
             }
-            Question::Keep(items) => Answer::Kept(self.on_keep(items)),
-            Question::Compare { interval, fingerprint } => {
-                Answer::Compared(self.on_compare(from, interval, fingerprint))
+            PeerRequest::Replicate(items) => PeerResponse::Replicated(self.on_replicate(items)),
+            PeerRequest::Compare { interval, fingerprint } => {
+                PeerResponse::Compared(self.on_compare(from, interval, fingerprint))
             }
-            Question::Reconcile(page) => self.on_reconcile(from, &page),
-            Question::Perform { write, operation } => {
-                let caller = keeping::Caller::Peer(from.clone(), request_id);
+            PeerRequest::Reconcile(page) => self.on_reconcile(from, &page),
+            PeerRequest::Execute { write, operation } => {
+                let caller = Caller::Peer(from.clone(), request_id);
                 return self.serve(caller, write, operation, out);
             }
         };
-        self.answer(from, request_id, answer, out);
+        self.respond(from, request_id, response, out);
     }
 
-    fn on_answer(
+    fn on_peer_response(
         &mut self,
         from: &Peer,
         request_id: RequestId,
-        answer: Answer,
+        response: PeerResponse,
         out: &mut Outbox<Self>,
     ) {
-        let fits =
-            |asked: &PendingQuestion| asked.peer == *from && self.is_valid_answer(asked, &answer);
-        if !self.pending.get(&request_id).is_some_and(fits) {
-            // Late, repeated, or of the wrong kind. The timeout treats the last as unanswered.
-            self.on_late_answer(&answer);
+        let matches =
+            |sent: &PendingRpc| sent.peer == *from && self.is_valid_response(sent, &response);
+        if !self.pending.get(&request_id).is_some_and(matches) {
+            // The response is late, a duplicate, or of the wrong kind. In the last case the request
+            // times out.
+            self.on_late_response(&response);
             return self.totals.ignored += 1;
         }
-        let Some(PendingQuestion { purpose, since, .. }) = self.pending.remove(&request_id) else {
+        let Some(PendingRpc { purpose, since, .. }) = self.pending.remove(&request_id) else {
             return;
         };
-        out.disarm(Timer::Patience(request_id));
-        match (purpose, answer) {
-            (Purpose::Lookup(lookup), Answer::Stepped(next)) => {
-                self.on_stepped(lookup, from, self.now.saturating_sub(since), next, out);
+        out.disarm(Timer::Rpc(request_id));
+        match (purpose, response) {
+            (Purpose::Lookup(lookup), PeerResponse::NextHop(next)) => {
+                self.on_next_hop(lookup, from, self.now.saturating_sub(since), next, out);
             }
-            (Purpose::Lookup(lookup), Answer::Performed(outcome)) => {
-                self.on_performed(lookup, self.now.saturating_sub(since), outcome, out);
+            (Purpose::Lookup(lookup), PeerResponse::Executed(outcome)) => {
+                self.on_executed(lookup, self.now.saturating_sub(since), outcome, out);
             }
-            (Purpose::Copy(place, stamp), Answer::Kept(kept)) => {
-                self.on_copied(from, place, stamp, kept, out);
+            (Purpose::Replicate(item_key, version), PeerResponse::Replicated(acknowledged)) => {
+                self.on_replicated(from, item_key, version, acknowledged, out);
             }
-            (Purpose::Repair(kind), answer) => self.on_repair(from, kind, answer, out),
-            (purpose, Answer::Described(description)) => {
-                self.on_described(from, &purpose, description, out);
+            (Purpose::Repair(kind), response) => self.on_repair(from, kind, response, out),
+            (purpose, PeerResponse::Info(info)) => {
+                self.on_node_info(from, &purpose, info, out);
             }
             (
                 _,
-                Answer::Stepped(_)
-                | Answer::Performed(_)
-                | Answer::Kept(_)
-                | Answer::Compared(_)
-                | Answer::Reconciled { .. },
+                PeerResponse::NextHop(_)
+                | PeerResponse::Executed(_)
+                | PeerResponse::Replicated(_)
+                | PeerResponse::Compared(_)
+                | PeerResponse::Reconciled { .. },
             ) => self.totals.ignored += 1,
         }
     }
 
-    fn is_valid_answer(&self, asked: &PendingQuestion, answer: &Answer) -> bool {
-        match (&asked.purpose, answer) {
-            (Purpose::Lookup(_), Answer::Stepped(_)) => true,
-            (Purpose::Lookup(request_id), Answer::Performed(_)) => self
+    fn is_valid_response(&self, sent: &PendingRpc, response: &PeerResponse) -> bool {
+        match (&sent.purpose, response) {
+            (Purpose::Lookup(_), PeerResponse::NextHop(_)) => true,
+            (Purpose::Lookup(request_id), PeerResponse::Executed(_)) => self
                 .lookups
                 .get(request_id)
-                .is_some_and(|lookup| matches!(lookup.goal, Goal::Perform(..))),
-            (Purpose::Copy(..), answer) => matches!(answer, Answer::Kept(_)),
-            (Purpose::Repair(_), answer) => {
-                matches!(answer, Answer::Compared(_) | Answer::Reconciled { .. } | Answer::Kept(_))
+                .is_some_and(|lookup| matches!(lookup.goal, Goal::Execute(..))),
+            (Purpose::Replicate(..), response) => matches!(response, PeerResponse::Replicated(_)),
+            (Purpose::Repair(_), response) => {
+                matches!(
+                    response,
+                    PeerResponse::Compared(_)
+                        | PeerResponse::Reconciled { .. }
+                        | PeerResponse::Replicated(_)
+                )
             }
-            (purpose, Answer::Described(_)) => !matches!(purpose, Purpose::Lookup(_)),
+            (purpose, PeerResponse::Info(_)) => !matches!(purpose, Purpose::Lookup(_)),
             (_, _) => false,
         }
     }
 
-    fn on_described(
+    fn on_node_info(
         &mut self,
         from: &Peer,
         purpose: &Purpose,
-        description: Description,
+        info: NodeInfo,
         out: &mut Outbox<Self>,
     ) {
-        if description.member {
-            self.suspicion.remove_left(from.id);
+        if info.member {
+            self.detector.remove_left(from.id);
         }
-        match description.room {
+        match info.has_space {
             true => self.full.remove(&from.id),
             false => self.full.insert(from.id),
         };
         match purpose {
-            Purpose::Notify => self.on_notified(from, description, out),
-            Purpose::Candidate => self.on_candidate(from, description, out),
-            Purpose::Probe => self.on_probed(from, &description, out),
-            Purpose::Join => self.on_successor_described(from, description, out),
+            Purpose::Notify => self.on_notify_response(from, info, out),
+            Purpose::Candidate => self.on_candidate(from, info, out),
+            Purpose::Probe => self.on_probe_response(from, &info, out),
+            Purpose::Join => self.on_successor_info(from, info, out),
             // The successor began to leave after it had taken the keys.
-            Purpose::Leave if description.leaving && self.successors.first() == Some(from) => {
-                self.skip_leaving(from, &description.successors, out);
+            Purpose::Leave if info.leaving && self.successors.first() == Some(from) => {
+                self.skip_leaving(from, &info.successors, out);
             }
-            Purpose::Leave => self.on_leave_answer(from, true, out),
+            Purpose::Leave => self.on_leave_response(from, true, out),
             Purpose::Ping => (),
-            Purpose::Lookup(_) | Purpose::Copy(..) | Purpose::Repair(_) => self.totals.ignored += 1,
+            Purpose::Lookup(_) | Purpose::Replicate(..) | Purpose::Repair(_) => {
+                self.totals.ignored += 1
+            }
         }
     }
 
-    /// The question timed out, or the link to the node broke.
-    fn on_no_answer(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
-        let Some(PendingQuestion { peer, purpose, .. }) = self.pending.remove(&request_id) else {
+    /// The request timed out, or the link to the node broke.
+    fn on_no_response(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
+        let Some(PendingRpc { peer, purpose, .. }) = self.pending.remove(&request_id) else {
             return;
         };
-        out.disarm(Timer::Patience(request_id));
+        out.disarm(Timer::Rpc(request_id));
         match purpose {
             Purpose::Lookup(lookup) => self.on_lookup_timeout(lookup, &peer, out),
             Purpose::Repair(kind) => self.abandon(&peer, kind, out),
             Purpose::Join => self.try_next_contact(),
-            Purpose::Leave => self.on_leave_answer(&peer, false, out),
+            Purpose::Leave => self.on_leave_response(&peer, false, out),
             Purpose::Notify
             | Purpose::Candidate
             | Purpose::Ping
             | Purpose::Probe
-            | Purpose::Copy(..) => (),
+            | Purpose::Replicate(..) => (),
         }
     }
 
     fn on_request(&mut self, request: Request, out: &mut Outbox<Self>) {
         match request {
-            Request::Perform(request_id, operation, mode, budget) => {
-                self.on_perform(request_id, operation, mode, budget, out);
+            Request::Execute(request_id, operation, mode, timeout) => {
+                self.on_execute(request_id, operation, mode, timeout, out);
             }
-            Request::Forget(request_id) => self.forget(request_id, out),
-            Request::Meet(peers) => self.set_contacts(peers),
-            Request::Mistaken(peer) => self.on_mistaken(&peer, out),
+            Request::Cancel(request_id) => self.cancel(request_id, out),
+            Request::SetContacts(peers) => self.set_contacts(peers),
+            Request::WrongPeer(peer) => self.on_wrong_peer(&peer, out),
             Request::Leave => self.leave(out),
         }
     }
@@ -554,13 +592,13 @@ impl Chord {
         self.ticks += 1;
         self.last_tick = self.now;
         self.store.expire(self.now);
-        self.suspicion.expire(self.now);
+        self.detector.expire(self.now);
         match self.phase {
             Phase::Left => return,
             Phase::Joining(_) => self.join(out),
             Phase::Member | Phase::Leaving(_) => {
-                self.stabilise(out);
-                self.refresh_fingers(out);
+                self.stabilize(out);
+                self.fix_fingers(out);
                 self.resend_writes(out);
                 self.compare_replicas(out);
                 self.count_members(out);
@@ -570,8 +608,8 @@ impl Chord {
             }
         }
         // Jitter, so that nodes do not synchronise.
-        let period = self.config.stabilise.mul_f64(self.random.random_range(0.9..1.1));
-        out.arm(Timer::Stabilise, period);
+        let period = self.config.stabilize_interval.mul_f64(self.random.random_range(0.9..1.1));
+        out.arm(Timer::Stabilize, period);
     }
 }
 
@@ -587,12 +625,12 @@ impl Protocol for Chord {
         self.now = now;
         self.detect_suspension();
         match input {
-            Input::Start | Input::Timeout(Timer::Stabilise) => self.tick(out),
+            Input::Start | Input::Timeout(Timer::Stabilize) => self.tick(out),
             Input::Message(_, message) => self.on_message(message, out),
             Input::Unreachable(node) => self.on_unreachable(node.into(), out),
-            Input::Timeout(Timer::Patience(request_id)) => self.on_timeout(request_id, out),
-            Input::Timeout(Timer::Budget(request_id)) => self.expire(request_id, out),
-            Input::Timeout(Timer::Again(lookup)) => self.start_attempt(lookup, out),
+            Input::Timeout(Timer::Rpc(request_id)) => self.on_timeout(request_id, out),
+            Input::Timeout(Timer::Deadline(request_id)) => self.on_deadline(request_id, out),
+            Input::Timeout(Timer::Retry(lookup)) => self.start_attempt(lookup, out),
             Input::Request(request) => self.on_request(request, out),
         }
     }
@@ -614,14 +652,14 @@ impl Protocol for Chord {
             fingers: self.fingers.runs(),
             ready: self.ready,
             keys,
-            copies: self.store.all_values() - keys,
+            replica_keys: self.store.all_values() - keys,
             bytes: self.store.bytes(),
             bytes_limit: self.config.bytes_limit,
-            writing: self.writes.len(),
+            pending_writes: self.writes.len(),
             lookups: self.lookups.len(),
-            counted: self.member_count.counted,
+            member_count: self.member_count.total,
             on_ring: self.member_count.on_ring,
-            lost: self.suspicion.lost().cloned().collect(),
+            suspected: self.detector.suspected().cloned().collect(),
             totals: self.totals,
         }
     }

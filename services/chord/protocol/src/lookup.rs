@@ -1,115 +1,115 @@
-//! Lookups (section IV-D of the paper): each node on the path names the closest preceding node that
-//! it knows, until one knows the successor of the id.
+//! Lookups, the paper's `find_successor` (section IV-D): each node on the path names the closest
+//! preceding node that it knows, until one knows the successor of the id.
 //!
-//! An iterative lookup asks each node in turn. If a node does not answer, it asks the last one that
-//! did for another route. A recursive lookup is forwarded from node to node. If its result does not
-//! arrive in time, it is retried iteratively. Lookups for local callers are repeated, with a
-//! backoff, until their time is over.
+//! An iterative lookup queries each node in turn. If a node does not respond, the previous one is
+//! queried for another route. A recursive lookup is forwarded from node to node. If its result does
+//! not arrive in time, it is retried iteratively. Lookups for local callers are repeated, with a
+//! backoff, until their deadline.
 
 use std::time::Duration;
 
 use protocol::{Outbox, RequestId, Trace};
 
-use crate::keeping::Caller;
-use crate::{AVOID_LIMIT, HOPS_LIMIT};
+use crate::replication::Caller;
 use crate::{
-    Action, Body, Chord, Decline, Hop, Id, Interval, Mode, Notification, Operation, Outcome, Peer,
-    Performed, Purpose, Question, Reason, Refusal, Route, Timer, WriteId,
+    Action, Body, Chord, Hop, Id, Interval, Mode, Notification, Operation, OperationError,
+    OperationResult, Outcome, Peer, PeerRequest, Purpose, Reason, Rejection, Route, Timer, WriteId,
 };
+use crate::{EXCLUDED_LIMIT, HOPS_LIMIT};
 
 /// The backoff between two attempts doubles between these limits.
-const LEAST_PAUSE: Duration = Duration::from_millis(10);
-const MOST_PAUSE: Duration = Duration::from_millis(640);
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(640);
 
 #[derive(Debug)]
 pub(crate) struct Lookup {
-    place: Id,
+    target: Id,
     pub(crate) goal: Goal,
-    /// The node that is asked first, if not this one.
+    /// The node that is queried first, if not this one.
     through: Option<Peer>,
     mode: Mode,
     path: Vec<Hop>,
-    /// The ticket of the timeout of a recursive lookup.
+    /// The pending request whose timeout guards a recursive lookup.
     expected: Option<RequestId>,
-    avoid: Vec<Id>,
-    began: Duration,
-    tries: u32,
+    excluded: Vec<Id>,
+    started_at: Duration,
+    attempts: u32,
     /// The number of saves or removes that were sent and whose outcome is unknown.
     unresolved: u32,
-    reason: Refusal,
+    reason: OperationError,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Goal {
-    /// Carries out the operation of the local caller with this ticket.
-    Perform(RequestId, Operation),
+    /// Executes the operation of the local caller with this request id.
+    Execute(RequestId, Operation),
     /// Finds the successor, to join the ring.
     Join,
     /// Finds a successor in a separate ring.
-    StrongStabilise,
+    StrongStabilize,
     Finger(u32),
     /// Finds the owner of a key for which this node is not responsible.
     Misplaced,
 }
 
 impl Chord {
-    pub(crate) fn on_perform(
+    pub(crate) fn on_execute(
         &mut self,
         caller: RequestId,
         operation: Operation,
         mode: Mode,
-        budget: Duration,
+        timeout: Duration,
         out: &mut Outbox<Self>,
     ) {
-        let refusal = match self.callers.contains_key(&caller) {
-            true => Some(Refusal::Busy),
-            false if self.is_leaving() => Some(Refusal::Unready),
-            false if self.config.waiting_limit <= self.lookups.len() => Some(Refusal::Busy),
-            false if !self.circle.contains(operation.id) => Some(Refusal::Lost),
+        let error = match self.callers.contains_key(&caller) {
+            true => Some(OperationError::Busy),
+            false if self.is_leaving() => Some(OperationError::NotReady),
+            false if self.config.max_lookups <= self.lookups.len() => Some(OperationError::Busy),
+            false if !self.id_space.contains(operation.id) => Some(OperationError::LookupFailed),
             false => None,
         };
-        if let Some(refusal) = refusal {
-            self.totals.refused += 1;
-            return out.notify(Notification::Performed(caller, Err(refusal)));
+        if let Some(error) = error {
+            self.totals.failed += 1;
+            return out.notify(Notification::Completed(caller, Err(error)));
         }
-        let place = operation.id;
-        let request_id = self.begin(place, Goal::Perform(caller, operation), None, mode);
+        let target = operation.id;
+        let request_id = self.begin(target, Goal::Execute(caller, operation), None, mode);
         self.callers.insert(caller, request_id);
-        out.arm(Timer::Budget(caller), budget);
+        out.arm(Timer::Deadline(caller), timeout);
         self.start_attempt(request_id, out);
     }
 
     pub(crate) fn look_up_through(
         &mut self,
         other: &Peer,
-        place: Id,
+        target: Id,
         goal: Goal,
         out: &mut Outbox<Self>,
     ) {
-        let request_id = self.begin(place, goal, Some(other.clone()), Mode::Iterative);
+        let request_id = self.begin(target, goal, Some(other.clone()), Mode::Iterative);
         self.start_attempt(request_id, out);
     }
 
     /// Looks up the owner of a key for which this node is not responsible.
-    pub(crate) fn find_owner(&mut self, place: Id, out: &mut Outbox<Self>) {
-        let request_id = self.begin(place, Goal::Misplaced, None, Mode::Iterative);
+    pub(crate) fn find_owner(&mut self, target: Id, out: &mut Outbox<Self>) {
+        let request_id = self.begin(target, Goal::Misplaced, None, Mode::Iterative);
         self.start_attempt(request_id, out);
     }
 
-    fn begin(&mut self, place: Id, goal: Goal, through: Option<Peer>, mode: Mode) -> RequestId {
+    fn begin(&mut self, target: Id, goal: Goal, through: Option<Peer>, mode: Mode) -> RequestId {
         let request_id = self.request_id();
         let lookup = Lookup {
-            place,
+            target,
             goal,
             through,
             mode,
             path: Vec::new(),
             expected: None,
-            avoid: Vec::new(),
-            began: self.now,
-            tries: 0,
+            excluded: Vec::new(),
+            started_at: self.now,
+            attempts: 0,
             unresolved: 0,
-            reason: Refusal::Unready,
+            reason: OperationError::NotReady,
         };
         self.lookups.insert(request_id, lookup);
         request_id
@@ -118,51 +118,59 @@ impl Chord {
     pub(crate) fn start_attempt(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         let me = self.config.me.clone();
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
-        lookup.path = vec![Hop { peer: me, reason: Reason::Entry, took: None, answered: true }];
-        lookup.avoid.clear();
+        lookup.path = vec![Hop { peer: me, reason: Reason::Entry, latency: None, responded: true }];
+        lookup.excluded.clear();
         match (&lookup.goal, &lookup.through) {
             // The node looks for its successor, so the result must not be the node itself.
-            (Goal::Join | Goal::StrongStabilise, _) => lookup.avoid.push(self.config.me.id),
-            (Goal::Perform(..) | Goal::Finger(_) | Goal::Misplaced, _) => (),
+            (Goal::Join | Goal::StrongStabilize, _) => lookup.excluded.push(self.config.me.id),
+            (Goal::Execute(..) | Goal::Finger(_) | Goal::Misplaced, _) => (),
         }
-        let (place, avoid) = (lookup.place, lookup.avoid.clone());
+        let (target, excluded) = (lookup.target, lookup.excluded.clone());
         let next = match lookup.through.clone() {
             Some(other) => Some((other, Reason::Entry)),
-            None => self.next_hop(place, &avoid),
+            None => self.next_hop(target, &excluded),
         };
         self.advance(request_id, next, out);
     }
 
-    /// The next node towards an id, from this node's own tables (the paper's
-    /// `closest_preceding_node`).
-    pub(crate) fn next_hop(&self, place: Id, avoid: &[Id]) -> Option<(Peer, Reason)> {
-        if !self.is_member() || !self.circle.contains(place) {
+    /// One step of `find_successor`: the responsible node if this node knows it, otherwise the
+    /// closest preceding node.
+    pub(crate) fn next_hop(&self, target: Id, excluded: &[Id]) -> Option<(Peer, Reason)> {
+        if !self.is_member() || !self.id_space.contains(target) {
             return None;
         }
         let me = &self.config.me;
-        let avoids = |id: Id| avoid.contains(&id);
-        if !avoids(me.id) && self.own_interval().is_some_and(|own| own.contains(place, self.circle))
+        let is_excluded = |id: Id| excluded.contains(&id);
+        if !is_excluded(me.id)
+            && self.own_interval().is_some_and(|own| own.contains(target, self.id_space))
         {
             return Some((me.clone(), Reason::Responsible));
         }
         let mut before = me.id;
-        for peer in self.successors.iter().filter(|peer| !avoids(peer.id)) {
-            if Interval::new(before, peer.id).contains(place, self.circle) {
+        for peer in self.successors.iter().filter(|peer| !is_excluded(peer.id)) {
+            if Interval::new(before, peer.id).contains(target, self.id_space) {
                 return Some((peer.clone(), Reason::Responsible));
             }
             before = peer.id;
         }
+        self.closest_preceding_node(target, excluded)
+    }
+
+    /// The node in the finger table or the successor list that most closely precedes an id.
+    fn closest_preceding_node(&self, target: Id, excluded: &[Id]) -> Option<(Peer, Reason)> {
+        let me = &self.config.me;
+        let is_excluded = |id: Id| excluded.contains(&id);
         let successors = (0u32..).zip(&self.successors);
         let successors = successors.map(|(index, peer)| (Reason::Successor(index), peer));
         let fingers = self.fingers.with_index();
         let fingers = fingers.map(|(index, peer)| (Reason::Finger(index), peer));
-        let known = successors
-            .chain(fingers)
-            .filter(|(_, peer)| self.circle.is_between(peer.id, me.id, place) && !avoids(peer.id));
-        // Prefer nodes that answered their last question.
+        let known = successors.chain(fingers).filter(|(_, peer)| {
+            self.id_space.is_between(peer.id, me.id, target) && !is_excluded(peer.id)
+        });
+        // Prefer nodes that responded to their last request.
         let (reason, peer) = known.max_by_key(|(reason, peer)| {
-            let distance = self.circle.distance(me.id, peer.id);
-            (self.suspicion.is_responsive(peer.id), distance, matches!(reason, Reason::Finger(_)))
+            let distance = self.id_space.distance(me.id, peer.id);
+            (self.detector.is_responsive(peer.id), distance, matches!(reason, Reason::Finger(_)))
         })?;
         Some((peer.clone(), reason))
     }
@@ -179,21 +187,21 @@ impl Chord {
         };
         let first = lookup.path.len() == 1;
         if reason == Reason::Responsible {
-            return self.ask_responsible(request_id, &peer, reason, out);
+            return self.send_to_owner(request_id, &peer, reason, out);
         }
-        if peer == self.config.me || lookup.avoid.contains(&peer.id) {
+        if peer == self.config.me || lookup.excluded.contains(&peer.id) {
             return self.retry_later(request_id, out);
         }
-        lookup.path.push(Hop { peer: peer.clone(), reason, took: None, answered: false });
+        lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: false });
         match (&lookup.goal, lookup.mode) {
-            (Goal::Perform(_, operation), Mode::Recursive) if first => {
+            (Goal::Execute(_, operation), Mode::Recursive) if first => {
                 lookup.unresolved += u32::from(operation.is_write());
                 let (operation, mut path) = (operation.clone(), lookup.path.clone());
                 if let Some(hop) = path.last_mut() {
-                    hop.answered = true;
+                    hop.responded = true;
                 }
-                // The question only arms a timeout: the result arrives as `Body::Routed`.
-                let expected = self.await_answer(&peer, Purpose::Lookup(request_id), out);
+                // The request only arms a timeout: the result arrives as `Body::Routed`.
+                let expected = self.await_response(&peer, Purpose::Lookup(request_id), out);
                 if let Some(lookup) = self.lookups.get_mut(&request_id) {
                     lookup.expected = Some(expected);
                 }
@@ -202,13 +210,13 @@ impl Chord {
                 self.send(&peer, Body::Route(route), out);
             }
             (_, Mode::Iterative | Mode::Recursive) => {
-                let question = lookup.step();
-                self.ask(&peer, question, Purpose::Lookup(request_id), out);
+                let request = lookup.step();
+                self.send_request(&peer, request, Purpose::Lookup(request_id), out);
             }
         }
     }
 
-    fn ask_responsible(
+    fn send_to_owner(
         &mut self,
         request_id: RequestId,
         peer: &Peer,
@@ -217,8 +225,8 @@ impl Chord {
     ) {
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let operation = match &lookup.goal {
-            Goal::Perform(_, operation) => operation.clone(),
-            Goal::Join | Goal::StrongStabilise | Goal::Finger(_) | Goal::Misplaced => {
+            Goal::Execute(_, operation) => operation.clone(),
+            Goal::Join | Goal::StrongStabilize | Goal::Finger(_) | Goal::Misplaced => {
                 return self.finish_internal(request_id, Some(peer.clone()), out);
             }
         };
@@ -226,9 +234,14 @@ impl Chord {
         if *peer == self.config.me {
             return self.serve(Caller::Own(request_id), write, operation, out);
         }
-        lookup.path.push(Hop { peer: peer.clone(), reason, took: None, answered: false });
+        lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: false });
         lookup.unresolved += u32::from(operation.is_write());
-        self.ask(peer, Question::Perform { write, operation }, Purpose::Lookup(request_id), out);
+        self.send_request(
+            peer,
+            PeerRequest::Execute { write, operation },
+            Purpose::Lookup(request_id),
+            out,
+        );
     }
 
     fn finish_internal(
@@ -240,39 +253,39 @@ impl Chord {
         let Some(lookup) = self.lookups.remove(&request_id) else { return };
         let other = found.as_ref().filter(|peer| **peer != self.config.me);
         match lookup.goal {
-            Goal::Join => self.on_located(other, out),
-            Goal::StrongStabilise => {
+            Goal::Join => self.on_successor_found(other, out),
+            Goal::StrongStabilize => {
                 other.into_iter().for_each(|peer| self.on_separate_ring(peer, out))
             }
             Goal::Finger(index) => self.on_finger(index, found.as_ref()),
             Goal::Misplaced => {
-                other.into_iter().for_each(|peer| self.offer(peer, lookup.place, out))
+                other.into_iter().for_each(|peer| self.offer(peer, lookup.target, out))
             }
-            Goal::Perform(..) => (),
+            Goal::Execute(..) => (),
         }
     }
 
-    pub(crate) fn on_stepped(
+    pub(crate) fn on_next_hop(
         &mut self,
         request_id: RequestId,
         from: &Peer,
-        took: Duration,
+        latency: Duration,
         next: Option<(Peer, Reason)>,
         out: &mut Outbox<Self>,
     ) {
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let Some(hop) = lookup.path.iter_mut().rev().find(|hop| hop.peer == *from) else { return };
-        hop.took = Some(took);
-        hop.answered = true;
+        hop.latency = Some(latency);
+        hop.responded = true;
         let Some((peer, reason)) = next else {
             if let Goal::Join = lookup.goal {
-                self.on_rival(from.id);
+                self.on_joining_contact(from.id);
             }
             return self.reroute(request_id, from, out);
         };
         // Every hop must be closer to the id, so that the lookup ends.
-        let left = |peer: &Peer| self.circle.distance(peer.id, lookup.place);
-        if reason != Reason::Responsible && left(from) <= left(&peer) {
+        let remaining = |peer: &Peer| self.id_space.distance(peer.id, lookup.target);
+        if reason != Reason::Responsible && remaining(from) <= remaining(&peer) {
             return self.reroute(request_id, from, out);
         }
         self.advance(request_id, Some((peer, reason)), out);
@@ -293,63 +306,67 @@ impl Chord {
         self.reroute(request_id, peer, out);
     }
 
-    /// Excludes a node, and asks the last one that answered for another route.
+    /// Excludes a node, and requests another route from the last one that responded.
     fn reroute(&mut self, request_id: RequestId, peer: &Peer, out: &mut Outbox<Self>) {
         let me = self.config.me.clone();
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
-        if lookup.avoid.len() == AVOID_LIMIT || lookup.path.len() == HOPS_LIMIT {
+        if lookup.excluded.len() == EXCLUDED_LIMIT || lookup.path.len() == HOPS_LIMIT {
             return self.retry_later(request_id, out);
         }
-        lookup.avoid.push(peer.id);
+        lookup.excluded.push(peer.id);
         let trusted = |hop: &&Hop| {
-            hop.answered && hop.reason != Reason::Redirected && !lookup.avoid.contains(&hop.peer.id)
+            hop.responded
+                && hop.reason != Reason::Redirected
+                && !lookup.excluded.contains(&hop.peer.id)
         };
         let last = lookup.path.iter().rev().find(trusted).map(|hop| hop.peer.clone());
-        let (place, question) = (lookup.place, lookup.step());
+        let (target, request) = (lookup.target, lookup.step());
         match last {
-            Some(last) if last != me => self.ask(&last, question, Purpose::Lookup(request_id), out),
+            Some(last) if last != me => {
+                self.send_request(&last, request, Purpose::Lookup(request_id), out)
+            }
             // A lookup through another node cannot start at this one.
             _ if lookup.through.is_some() => self.retry_later(request_id, out),
             _ => {
-                let avoid = lookup.avoid.clone();
-                let next = self.next_hop(place, &avoid);
+                let excluded = lookup.excluded.clone();
+                let next = self.next_hop(target, &excluded);
                 self.advance(request_id, next, out);
             }
         }
     }
 
     /// Schedules the next attempt for a local caller. Lookups for the node itself end here, because
-    /// maintenance repeats them. A leaving node does not retry either, because its callers can ask
+    /// maintenance repeats them. A leaving node does not retry either, because its callers can use
     /// another node.
     pub(crate) fn retry_later(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         let leaving = self.is_leaving();
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
-        if !matches!(lookup.goal, Goal::Perform(..)) {
+        if !matches!(lookup.goal, Goal::Execute(..)) {
             return self.finish_internal(request_id, None, out);
         }
         if leaving {
             let reason = lookup.reason;
-            return self.refuse(request_id, reason, out);
+            return self.fail(request_id, reason, out);
         }
-        let pause = LEAST_PAUSE * (1 << lookup.tries.min(16));
-        lookup.tries += 1;
+        let backoff = MIN_BACKOFF * (1 << lookup.attempts.min(16));
+        lookup.attempts += 1;
         lookup.mode = Mode::Iterative;
-        out.arm(Timer::Again(request_id), pause.min(MOST_PAUSE));
+        out.arm(Timer::Retry(request_id), backoff.min(MAX_BACKOFF));
     }
 
-    pub(crate) fn on_performed(
+    pub(crate) fn on_executed(
         &mut self,
         request_id: RequestId,
-        took: Duration,
+        latency: Duration,
         outcome: Outcome,
         out: &mut Outbox<Self>,
     ) {
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         if let Some(hop) = lookup.path.last_mut()
-            && !hop.answered
+            && !hop.responded
         {
-            hop.answered = true;
-            hop.took = Some(took);
+            hop.responded = true;
+            hop.latency = Some(latency);
             lookup.unresolved = lookup.unresolved.saturating_sub(1);
         }
         self.on_outcome(request_id, outcome, out);
@@ -365,9 +382,9 @@ impl Chord {
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let current = lookup.expected.take();
         let late = current.is_none_or(|expected| !self.pending.contains_key(&expected));
-        // After the timeout, only a result that was carried out counts.
+        // After the timeout, only a result that was executed counts.
         if path.first().is_none_or(|hop| hop.peer != self.config.me)
-            || (late && matches!(outcome, Outcome::Declined(_)))
+            || (late && matches!(outcome, Outcome::Rejected(_)))
         {
             return self.totals.ignored += 1;
         }
@@ -375,7 +392,7 @@ impl Chord {
         lookup.unresolved -= u32::from(!late && lookup.unresolved > 0);
         if let Some(expected) = current {
             self.pending.remove(&expected);
-            out.disarm(Timer::Patience(expected));
+            out.disarm(Timer::Rpc(expected));
         }
         self.on_outcome(request_id, outcome, out);
     }
@@ -389,27 +406,27 @@ impl Chord {
     ) {
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         match outcome {
-            Outcome::Declined(Decline::NotMine(peer)) => {
-                let by = lookup.path.last().map_or(lookup.place, |hop| hop.peer.id);
+            Outcome::Rejected(Rejection::NotResponsible(peer)) => {
+                let owner = lookup.path.last().map_or(lookup.target, |hop| hop.peer.id);
                 // The predecessor must be closer to the id, and still at or after it.
-                let left = |id: Id| self.circle.distance(lookup.place, id);
-                let nearer = left(peer.id) < left(by);
-                lookup.reason = Refusal::Lost;
+                let remaining = |id: Id| self.id_space.distance(lookup.target, id);
+                let nearer = remaining(peer.id) < remaining(owner);
+                lookup.reason = OperationError::LookupFailed;
                 if nearer
                     && peer != self.config.me
-                    && !lookup.avoid.contains(&peer.id)
+                    && !lookup.excluded.contains(&peer.id)
                     && lookup.path.len() < HOPS_LIMIT
                 {
-                    return self.ask_responsible(request_id, &peer, Reason::Redirected, out);
+                    return self.send_to_owner(request_id, &peer, Reason::Redirected, out);
                 }
                 self.retry_later(request_id, out);
             }
-            Outcome::Declined(Decline::Unready) => {
-                lookup.reason = Refusal::Unready;
+            Outcome::Rejected(Rejection::NotReady) => {
+                lookup.reason = OperationError::NotReady;
                 self.retry_later(request_id, out);
             }
-            Outcome::Declined(Decline::Busy) => self.refuse(request_id, Refusal::Busy, out),
-            Outcome::Declined(Decline::Full) => self.refuse(request_id, Refusal::Full, out),
+            Outcome::Rejected(Rejection::Busy) => self.fail(request_id, OperationError::Busy, out),
+            Outcome::Rejected(Rejection::Full) => self.fail(request_id, OperationError::Full, out),
             Outcome::Located
             | Outcome::Found(_)
             | Outcome::Missing
@@ -422,20 +439,20 @@ impl Chord {
 
     fn finish(&mut self, request_id: RequestId, outcome: Outcome, out: &mut Outbox<Self>) {
         let Some((caller, lookup)) = self.end(request_id, out) else { return };
-        let by = lookup.path.last().map_or(&self.config.me, |hop| &hop.peer).clone();
-        self.totals.performed += 1;
+        let owner = lookup.path.last().map_or(&self.config.me, |hop| &hop.peer).clone();
+        self.totals.completed += 1;
         self.totals.hops += lookup.path.len() as u64 - 1;
-        self.totals.took += self.now.saturating_sub(lookup.began);
-        let performed = Performed { outcome, by, path: lookup.path };
-        out.notify(Notification::Performed(caller, Ok(performed)));
+        self.totals.lookup_time += self.now.saturating_sub(lookup.started_at);
+        let completed = OperationResult { outcome, owner, path: lookup.path };
+        out.notify(Notification::Completed(caller, Ok(completed)));
         self.hand_over(out);
     }
 
-    fn refuse(&mut self, request_id: RequestId, refusal: Refusal, out: &mut Outbox<Self>) {
+    fn fail(&mut self, request_id: RequestId, error: OperationError, out: &mut Outbox<Self>) {
         let Some((caller, lookup)) = self.end(request_id, out) else { return };
-        self.totals.refused += 1;
-        let refusal = if lookup.unresolved == 0 { refusal } else { Refusal::Unknown };
-        out.notify(Notification::Performed(caller, Err(refusal)));
+        self.totals.failed += 1;
+        let error = if lookup.unresolved == 0 { error } else { OperationError::Unknown };
+        out.notify(Notification::Completed(caller, Err(error)));
         self.hand_over(out);
     }
 
@@ -445,40 +462,40 @@ impl Chord {
         out: &mut Outbox<Self>,
     ) -> Option<(RequestId, Lookup)> {
         let lookup = self.lookups.remove(&request_id)?;
-        let Goal::Perform(caller, _) = lookup.goal else { return None };
+        let Goal::Execute(caller, _) = lookup.goal else { return None };
         self.callers.remove(&caller);
-        out.disarm(Timer::Budget(caller));
-        out.disarm(Timer::Again(request_id));
+        out.disarm(Timer::Deadline(caller));
+        out.disarm(Timer::Retry(request_id));
         Some((caller, lookup))
     }
 
-    pub(crate) fn expire(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
+    pub(crate) fn on_deadline(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
         let Some(request_id) = self.callers.get(&caller).copied() else { return };
         let (own, member) = (self.has_pending_write(request_id), self.is_member());
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         lookup.unresolved += u32::from(own);
-        let refusal = if member { lookup.reason } else { Refusal::Unready };
-        self.refuse(request_id, refusal, out);
+        let error = if member { lookup.reason } else { OperationError::NotReady };
+        self.fail(request_id, error, out);
     }
 
-    pub(crate) fn forget(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
+    pub(crate) fn cancel(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
         if let Some(request_id) = self.callers.get(&caller).copied() {
             self.end(request_id, out);
             self.hand_over(out);
         }
     }
 
-    /// Forwards a recursive lookup, or carries it out if this node is responsible.
+    /// Forwards a recursive lookup, or executes it if this node is responsible.
     pub(crate) fn on_route(&mut self, route: Route, out: &mut Outbox<Self>) {
-        let place = route.operation.id;
+        let target = route.operation.id;
         let next = match route.path.len() {
-            ..HOPS_LIMIT if !route.last => self.next_hop(place, &[]),
+            ..HOPS_LIMIT if !route.last => self.next_hop(target, &[]),
             _ => None,
         };
         match next {
             Some((peer, reason)) if peer != self.config.me => {
                 let mut path = route.path;
-                path.push(Hop { peer: peer.clone(), reason, took: None, answered: true });
+                path.push(Hop { peer: peer.clone(), reason, latency: None, responded: true });
                 let last = reason == Reason::Responsible;
                 self.send(&peer, Body::Route(Route { path, last, ..route }), out);
             }
@@ -501,13 +518,13 @@ impl Operation {
 }
 
 impl Lookup {
-    fn step(&self) -> Question {
+    fn step(&self) -> PeerRequest {
         let trace = match &self.goal {
-            Goal::Perform(_, operation) => operation.trace,
-            Goal::Join | Goal::StrongStabilise | Goal::Finger(_) | Goal::Misplaced => {
+            Goal::Execute(_, operation) => operation.trace,
+            Goal::Join | Goal::StrongStabilize | Goal::Finger(_) | Goal::Misplaced => {
                 Trace::default()
             }
         };
-        Question::Step { id: self.place, avoid: self.avoid.clone(), trace }
+        PeerRequest::NextHop { id: self.target, excluded: self.excluded.clone(), trace }
     }
 }

@@ -12,17 +12,17 @@ use rand::Rng as _;
 
 use crate::{Body, Chord, Event, MemberCount};
 
-/// The least number of maintenance rounds between two counts; the most is twice that.
+/// The minimum number of maintenance rounds between two counts; the maximum is twice that.
 const COUNT_TICKS: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
     /// The result of the last count.
-    pub(crate) counted: u64,
+    pub(crate) total: u64,
     /// Whether the last count that this node began returned to it.
     pub(crate) on_ring: Option<bool>,
     due: Option<Duration>,
-    begun: Option<RequestId>,
+    in_flight: Option<RequestId>,
 }
 
 impl Chord {
@@ -35,21 +35,21 @@ impl Chord {
             return;
         }
         self.postpone_count();
-        if self.member_count.begun.is_some() {
+        if self.member_count.in_flight.is_some() {
             // The previous count was lost.
             self.member_count.on_ring = Some(false);
         }
         let request_id = self.request_id();
-        self.member_count.begun = Some(request_id);
+        self.member_count.in_flight = Some(request_id);
         let origin = self.config.me.clone();
         self.forward_count(
-            MemberCount { origin, request_id, nodes: 0, walked: 0, total: None },
+            MemberCount { origin, request_id, nodes: 0, distance: 0, total: None },
             out,
         );
     }
 
     fn postpone_count(&mut self) -> Duration {
-        let period = self.config.stabilise * COUNT_TICKS;
+        let period = self.config.stabilize_interval * COUNT_TICKS;
         let due = self.now + period.mul_f64(self.random.random_range(1.0..2.0));
         self.member_count.due = Some(due);
         due
@@ -57,26 +57,26 @@ impl Chord {
 
     fn forward_count(&mut self, count: MemberCount, out: &mut Outbox<Self>) {
         let successor = self.successor().clone();
-        let distance = match self.circle.distance(self.config.me.id, successor.id) {
-            0 => self.circle_size(),
+        let step = match self.id_space.distance(self.config.me.id, successor.id) {
+            0 => self.id_count(),
             distance => u128::from(distance),
         };
-        let walked = count.walked.saturating_add(distance);
-        if self.circle_size() < walked {
+        let distance = count.distance.saturating_add(step);
+        if self.id_count() < distance {
             // The successor is beyond the node that began the count, so that node is not on the
-            // ring. A distance of 0 tells it so.
+            // ring. A distance of 0 reports that.
             let origin = count.origin.clone();
-            return self.send(&origin, Body::Count(MemberCount { walked: 0, ..count }), out);
+            return self.send(&origin, Body::Count(MemberCount { distance: 0, ..count }), out);
         }
-        let count = MemberCount { nodes: count.nodes.saturating_add(1), walked, ..count };
+        let count = MemberCount { nodes: count.nodes.saturating_add(1), distance, ..count };
         match successor == self.config.me {
             true => self.on_member_count(count, out),
             false => self.send(&successor, Body::Count(count), out),
         }
     }
 
-    fn circle_size(&self) -> u128 {
-        1 << self.circle.bits()
+    fn id_count(&self) -> u128 {
+        1 << self.id_space.bits()
     }
 
     /// Forwards a count, or ends the node's own.
@@ -86,35 +86,35 @@ impl Chord {
         }
         self.postpone_count();
         if let Some(total) = count.total {
-            self.member_count.counted = total;
+            self.member_count.total = total;
         }
         self.forward_count(count, out);
     }
 
     fn on_count_returned(&mut self, count: MemberCount, out: &mut Outbox<Self>) {
-        if self.member_count.begun != Some(count.request_id) {
+        if self.member_count.in_flight != Some(count.request_id) {
             return;
         }
         if count.total.is_some() {
-            self.member_count.begun = None;
+            self.member_count.in_flight = None;
             return;
         }
-        let right = count.walked == self.circle_size();
+        let right = count.distance == self.id_count();
         self.member_count.on_ring = Some(right);
         if !right {
-            self.member_count.begun = None;
-            Self::emit(Event::Astray, out);
+            self.member_count.in_flight = None;
+            Self::emit(Event::OffRing, out);
             return;
         }
-        if self.member_count.counted != count.nodes {
+        if self.member_count.total != count.nodes {
             Self::emit(Event::Counted(count.nodes), out);
         }
-        self.member_count.counted = count.nodes;
+        self.member_count.total = count.nodes;
         let total = Some(count.nodes);
         if self.successor() == &self.config.me {
-            self.member_count.begun = None;
+            self.member_count.in_flight = None;
         } else {
-            self.forward_count(MemberCount { nodes: 0, walked: 0, total, ..count }, out);
+            self.forward_count(MemberCount { nodes: 0, distance: 0, total, ..count }, out);
         }
     }
 }

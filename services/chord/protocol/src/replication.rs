@@ -1,5 +1,5 @@
 //! Operations at the responsible node: find, save, remove, and replicate to the successors before
-//! the answer.
+//! the response.
 //!
 //! Writes of one key are serialised, and reads wait for the write in progress, so that no caller
 //! sees a value that may still be lost.
@@ -10,14 +10,14 @@ use std::time::Duration;
 use protocol::{Outbox, RequestId};
 
 use crate::{
-    Action, Answer, Body, Chord, Content, Decline, Hop, Id, Item, Key, Listing, Operation, Outcome,
-    PAGE_STAMPS, Peer, Purpose, Question, Stamp, WriteId,
+    Action, Body, Chord, Content, Hop, Id, Item, Key, Listing, Operation, Outcome, PAGE_KEYS, Peer,
+    PeerRequest, PeerResponse, Purpose, Rejection, Version, WriteId,
 };
 
 const WAITING_LIMIT: usize = 256;
 /// Replicas are accepted up to this multiple of the size limit, because the responsible node has
 /// already applied its own limit.
-const COPIES_FACTOR: u64 = 2;
+const REPLICA_LIMIT_FACTOR: u64 = 2;
 /// The number of writes that a node remembers, to detect retries.
 const RECENT_WRITES: usize = 4096;
 
@@ -26,7 +26,7 @@ const RECENT_WRITES: usize = 4096;
 pub(crate) enum Caller {
     /// To this node's own lookup.
     Own(RequestId),
-    /// To a node that asked directly.
+    /// To a node that sent the request directly.
     Peer(Peer, RequestId),
     /// To the node that began a recursive lookup, with the path.
     Route(Peer, RequestId, Vec<Hop>),
@@ -54,18 +54,18 @@ impl RecentWrites {
 
 #[derive(Debug)]
 pub(crate) struct Write {
-    stamp: Stamp,
+    version: Version,
     outcome: Outcome,
     caller: Caller,
-    /// The successors that were asked to store it, and when.
-    asked: BTreeMap<Id, Duration>,
-    kept: BTreeSet<Id>,
-    /// Operations on the same key, to be carried out afterwards.
+    /// The successors to which it was sent, and when.
+    sent: BTreeMap<Id, Duration>,
+    acknowledged: BTreeSet<Id>,
+    /// Operations on the same key, to be executed afterwards.
     waiting: Vec<(Caller, WriteId, Operation)>,
 }
 
 impl Chord {
-    /// Carries out an operation if this node is responsible and ready.
+    /// Executes an operation if this node is responsible and ready.
     pub(crate) fn serve(
         &mut self,
         caller: Caller,
@@ -73,20 +73,20 @@ impl Chord {
         operation: Operation,
         out: &mut Outbox<Self>,
     ) {
-        let outcome = match self.decline_reason(&operation) {
-            Some(reason) => Outcome::Declined(reason),
+        let outcome = match self.rejection(&operation) {
+            Some(reason) => Outcome::Rejected(reason),
             None => {
-                let place = (operation.id, operation.key.clone());
-                if let Some(before) = self.writes.get_mut(&place)
+                let item_key = (operation.id, operation.key.clone());
+                if let Some(before) = self.writes.get_mut(&item_key)
                     && operation.action != Action::Locate
                 {
                     if before.waiting.len() < WAITING_LIMIT {
                         return before.waiting.push((caller, write, operation));
                     }
-                    Outcome::Declined(Decline::Busy)
+                    Outcome::Rejected(Rejection::Busy)
                 } else {
                     self.totals.served += 1;
-                    match self.perform(write, operation) {
+                    match self.execute(write, operation) {
                         Execution::Done(outcome) => outcome,
                         Execution::Replicate(item, outcome) => {
                             return self.start_write(caller, item, outcome, out);
@@ -99,28 +99,28 @@ impl Chord {
     }
 
     /// Why the node must decline the operation, if it must.
-    fn decline_reason(&self, operation: &Operation) -> Option<Decline> {
-        if !self.is_member() || !self.circle.contains(operation.id) {
-            return Some(Decline::Unready);
+    fn rejection(&self, operation: &Operation) -> Option<Rejection> {
+        if !self.is_member() || !self.id_space.contains(operation.id) {
+            return Some(Rejection::NotReady);
         }
         match (self.own_interval(), &self.predecessor) {
-            (Some(own), _) if own.contains(operation.id, self.circle) => (),
-            (_, Some(predecessor)) => return Some(Decline::NotMine(predecessor.clone())),
-            (_, None) => return Some(Decline::Unready),
+            (Some(own), _) if own.contains(operation.id, self.id_space) => (),
+            (_, Some(predecessor)) => return Some(Rejection::NotResponsible(predecessor.clone())),
+            (_, None) => return Some(Rejection::NotReady),
         }
-        self.ready.is_none().then_some(Decline::Unready)
+        self.ready.is_none().then_some(Rejection::NotReady)
     }
 
-    fn perform(&mut self, write: WriteId, operation: Operation) -> Execution {
+    fn execute(&mut self, write: WriteId, operation: Operation) -> Execution {
         let Operation { id, key, action, trace: _ } = operation;
-        let known = self.store.get(id, &key).map(|(stamp, value)| (stamp, value.cloned()));
+        let known = self.store.get(id, &key).map(|(version, value)| (version, value.cloned()));
         // A retry gets the same result again.
-        let again = known.as_ref().is_some_and(|(stamp, _)| stamp.write == write)
+        let is_retry = known.as_ref().is_some_and(|(version, _)| version.write == write)
             || self.recent_writes.all.contains(&write);
-        let version = known.as_ref().map_or(0, |(stamp, _)| stamp.version).saturating_add(1);
+        let counter = known.as_ref().map_or(0, |(version, _)| version.counter).saturating_add(1);
         let value = known.and_then(|(_, value)| value);
-        let stamp = Stamp { version, write };
-        let item = |content| Item { id, key: key.clone(), stamp, content };
+        let version = Version { counter, write };
+        let item = |content| Item { id, key: key.clone(), version, content };
         match (action, value) {
             (Action::Locate, _) => Execution::Done(Outcome::Located),
             (Action::Find, Some(value)) => Execution::Done(Outcome::Found(value)),
@@ -128,17 +128,19 @@ impl Chord {
             (Action::List { prefix, limit }, _) => {
                 Execution::Done(Outcome::Listed(self.list((id, key), &prefix, limit)))
             }
-            (Action::Save(_) | Action::Overwrite(_), _) if again => Execution::Done(Outcome::Saved),
-            (Action::Remove, _) if again => Execution::Done(Outcome::Removed),
+            (Action::Save(_) | Action::Overwrite(_), _) if is_retry => {
+                Execution::Done(Outcome::Saved)
+            }
+            (Action::Remove, _) if is_retry => Execution::Done(Outcome::Removed),
             (Action::Save(_), Some(_)) => Execution::Done(Outcome::Exists),
             (Action::Save(_) | Action::Overwrite(_), _) if self.is_full() => {
-                Execution::Done(Outcome::Declined(Decline::Full))
+                Execution::Done(Outcome::Rejected(Rejection::Full))
             }
             (Action::Save(value) | Action::Overwrite(value), _) => {
                 Execution::Replicate(item(Content::Value(value)), Outcome::Saved)
             }
             (Action::Remove, Some(_)) => {
-                Execution::Replicate(item(Content::Removed(Duration::ZERO)), Outcome::Removed)
+                Execution::Replicate(item(Content::Tombstone(Duration::ZERO)), Outcome::Removed)
             }
             (Action::Remove, None) => Execution::Done(Outcome::Missing),
         }
@@ -146,12 +148,12 @@ impl Chord {
 
     /// A page of the keys of this node. The page after the last key begins at the next node.
     fn list(&self, after: (Id, Key), prefix: &[u8], limit: usize) -> Listing {
-        let (me, end) = (self.config.me.id, self.circle.last());
-        // The interval of a node that crosses 0 is listed in two pieces.
+        let (me, end) = (self.config.me.id, self.id_space.last());
+        // The interval of a node that crosses 0 is listed in two ranges.
         let last = if after.0 <= me { me } else { end };
-        let mut listing = self.store.list(after, last, prefix, limit.clamp(1, PAGE_STAMPS));
+        let mut listing = self.store.list(after, last, prefix, limit.clamp(1, PAGE_KEYS));
         if listing.next.is_none() && last < end {
-            listing.next = Some((self.circle.after(last, 1), Key::default()));
+            listing.next = Some((self.id_space.after(last, 1), Key::default()));
         }
         listing
     }
@@ -167,64 +169,65 @@ impl Chord {
         outcome: Outcome,
         out: &mut Outbox<Self>,
     ) {
-        let place = (item.id, item.key.clone());
-        let stamp = item.stamp;
-        self.recent_writes.add(stamp.write);
-        self.store.merge(item, self.now, self.config.remembers);
+        let item_key = (item.id, item.key.clone());
+        let version = item.version;
+        self.recent_writes.add(version.write);
+        self.store.merge(item, self.now, self.config.tombstone_ttl);
         let write = Write {
-            stamp,
+            version,
             outcome,
             caller,
-            asked: BTreeMap::new(),
-            kept: BTreeSet::new(),
+            sent: BTreeMap::new(),
+            acknowledged: BTreeSet::new(),
             waiting: Vec::new(),
         };
-        self.writes.insert(place.clone(), write);
-        self.replicate(&place, out);
-        self.try_complete(&place, out);
+        self.writes.insert(item_key.clone(), write);
+        self.replicate(&item_key, out);
+        self.try_complete(&item_key, out);
     }
 
-    /// Sends a write to all successors that have not stored it, unless a question is still pending.
-    fn replicate(&mut self, place: &(Id, Key), out: &mut Outbox<Self>) {
-        let Some(item) = self.store.item(place, self.now, self.config.remembers) else { return };
+    /// Sends a write to all successors that have not stored it, unless a request is still pending.
+    fn replicate(&mut self, item_key: &(Id, Key), out: &mut Outbox<Self>) {
+        let Some(item) = self.store.item(item_key, self.now, self.config.tombstone_ttl) else {
+            return;
+        };
         for peer in self.successors.clone() {
-            let Some(write) = self.writes.get_mut(place) else { return };
-            let asked = write.asked.get(&peer.id);
-            let waits = asked.is_some_and(|at| self.now < *at + self.config.patience);
-            if !waits && !write.kept.contains(&peer.id) {
-                write.asked.insert(peer.id, self.now);
-                let purpose = Purpose::Copy(place.clone(), write.stamp);
-                self.ask(&peer, Question::Keep(vec![item.clone()]), purpose, out);
+            let Some(write) = self.writes.get_mut(item_key) else { return };
+            let sent = write.sent.get(&peer.id);
+            let is_pending = sent.is_some_and(|at| self.now < *at + self.config.rpc_timeout);
+            if !is_pending && !write.acknowledged.contains(&peer.id) {
+                write.sent.insert(peer.id, self.now);
+                let purpose = Purpose::Replicate(item_key.clone(), write.version);
+                self.send_request(&peer, PeerRequest::Replicate(vec![item.clone()]), purpose, out);
             }
         }
     }
 
-    pub(crate) fn on_copied(
+    pub(crate) fn on_replicated(
         &mut self,
         from: &Peer,
-        place: (Id, Key),
-        stamp: Stamp,
-        kept: bool,
+        item_key: (Id, Key),
+        version: Version,
+        acknowledged: bool,
         out: &mut Outbox<Self>,
     ) {
-        if let Some(write) = self.writes.get_mut(&place)
-            && write.stamp == stamp
-            && kept
+        if let Some(write) = self.writes.get_mut(&item_key)
+            && write.version == version
+            && acknowledged
         {
-            write.kept.insert(from.id);
-            self.try_complete(&place, out);
+            write.acknowledged.insert(from.id);
+            self.try_complete(&item_key, out);
         }
     }
 
-    /// Finishes a write that has enough replicas, and carries out the operations that waited for
-    /// it.
-    fn try_complete(&mut self, place: &(Id, Key), out: &mut Outbox<Self>) {
+    /// Finishes a write that has enough replicas, and executes the operations that waited for it.
+    fn try_complete(&mut self, item_key: &(Id, Key), out: &mut Outbox<Self>) {
         let needed = self.successors.len().min(self.config.replicas - 1);
-        let enough = |write: &Write| needed <= write.kept.len();
-        if !self.writes.get(place).is_some_and(enough) {
+        let enough = |write: &Write| needed <= write.acknowledged.len();
+        if !self.writes.get(item_key).is_some_and(enough) {
             return;
         }
-        let Some(write) = self.writes.remove(place) else { return };
+        let Some(write) = self.writes.remove(item_key) else { return };
         self.reply(write.caller, write.outcome, out);
         for (caller, id, operation) in write.waiting {
             self.serve(caller, id, operation, out);
@@ -234,21 +237,21 @@ impl Chord {
 
     /// Resends pending writes, because the successors may have changed or a message may be lost.
     pub(crate) fn resend_writes(&mut self, out: &mut Outbox<Self>) {
-        for place in self.writes.keys().cloned().collect::<Vec<_>>() {
-            self.replicate(&place, out);
-            self.try_complete(&place, out);
+        for item_key in self.writes.keys().cloned().collect::<Vec<_>>() {
+            self.replicate(&item_key, out);
+            self.try_complete(&item_key, out);
         }
     }
 
-    pub(crate) fn on_keep(&mut self, items: Vec<Item>) -> bool {
-        let limit = self.config.bytes_limit.saturating_mul(COPIES_FACTOR);
+    pub(crate) fn on_replicate(&mut self, items: Vec<Item>) -> bool {
+        let limit = self.config.bytes_limit.saturating_mul(REPLICA_LIMIT_FACTOR);
         for item in items {
             // Removals are always accepted, because they free space.
             let needs_room = matches!(item.content, Content::Value(_));
-            if (needs_room && limit <= self.store.bytes()) || !self.circle.contains(item.id) {
+            if (needs_room && limit <= self.store.bytes()) || !self.id_space.contains(item.id) {
                 return false;
             }
-            self.store.merge(item, self.now, self.config.remembers);
+            self.store.merge(item, self.now, self.config.tombstone_ttl);
         }
         true
     }
@@ -257,7 +260,7 @@ impl Chord {
         match caller {
             Caller::Own(request_id) => self.on_outcome(request_id, outcome, out),
             Caller::Peer(peer, request_id) => {
-                self.answer(&peer, request_id, Answer::Performed(outcome), out);
+                self.respond(&peer, request_id, PeerResponse::Executed(outcome), out);
             }
             Caller::Route(origin, request_id, path) if origin == self.config.me => {
                 self.on_routed(request_id, outcome, path, out);

@@ -1,15 +1,16 @@
 //! Maintains predecessor and successors while nodes join, leave and fail.
 //!
-//! Stabilise and rectify are Zave's. A member asks its first successor for that node's predecessor,
-//! and adopts it if it lies between the two and is a live member. It copies the successor's list.
-//! It also offers itself as the successor's predecessor: the paper's *notify* and the request for
-//! the predecessor are one question here.
+//! `stabilize`, `notify` and `check_predecessor` are in section IV-E of the paper. Zave corrects
+//! them, and calls the handler of `notify` `rectify`. A member requests the predecessor of its
+//! first successor, and adopts it as successor if it lies between the two and is a live member. It
+//! copies the successor's list. It also offers itself as the successor's predecessor: `notify` and
+//! the request for the predecessor are one message here.
 //!
 //! When all successors are dead, the node continues with the nearest other node that it knows, or
 //! alone.
 //!
-//! Two separate rings merge by strong stabilisation: now and then a node asks another one that it
-//! knows from elsewhere (a finger, a contact, a lost node) for the successor of its own id
+//! Two separate rings merge by strong stabilization: periodically a node looks up the successor of
+//! its own id through a node that it knows from elsewhere: a finger, a contact, or a suspected node
 //! (Liben-Nowell, Balakrishnan, Karger, "Analysis of the Evolution of Peer-to-Peer Systems", 2002;
 //! after a partition: Shafaat, Ghodsi, Haridi, "Handling Network Partitions and Mergers in
 //! Structured Overlay Networks", 2007).
@@ -18,71 +19,80 @@ use protocol::Outbox;
 use rand::seq::IndexedRandom as _;
 
 use crate::lookup::Goal;
-use crate::{Chord, Description, Event, Id, Interval, Peer, Phase, Purpose, Question};
+use crate::{Chord, Event, Id, Interval, NodeInfo, Peer, PeerRequest, Phase, Purpose};
 
 /// Maintenance rounds between two checks for a separate ring.
-const STRONG_STABILISE_TICKS: u64 = 4;
+const STRONG_STABILIZE_TICKS: u64 = 4;
 
 impl Chord {
-    pub(crate) fn stabilise(&mut self, out: &mut Outbox<Self>) {
+    /// The paper's `stabilize` and `check_predecessor`, followed by the search for separate rings.
+    pub(crate) fn stabilize(&mut self, out: &mut Outbox<Self>) {
         self.notify_successor(out);
-        if let Some(predecessor) = self.predecessor.clone() {
-            self.ping(&predecessor, out);
-        }
+        self.check_predecessor(out);
         self.probe(out);
-        if self.ticks.is_multiple_of(STRONG_STABILISE_TICKS) && self.is_member() {
+        if self.ticks.is_multiple_of(STRONG_STABILIZE_TICKS) && self.is_member() {
             let others = self.fingers.all().chain(&self.successors).chain(&self.contacts);
-            let others = others.filter(|peer| self.suspicion.is_responsive(peer.id));
+            let others = others.filter(|peer| self.detector.is_responsive(peer.id));
             let others = others.cloned().collect::<Vec<_>>();
             if let Some(other) = others.choose(&mut self.random) {
-                self.strong_stabilise(&other.clone(), out);
+                self.strong_stabilize(&other.clone(), out);
             }
         }
     }
 
-    /// Offers this node to its first successor as predecessor, and asks for the current one.
+    /// Pings the predecessor, so that the failure detector removes it if it is dead.
+    fn check_predecessor(&mut self, out: &mut Outbox<Self>) {
+        if let Some(predecessor) = self.predecessor.clone() {
+            self.ping(&predecessor, out);
+        }
+    }
+
+    /// The paper's `notify`: offers this node to its first successor as predecessor. The response
+    /// names the current one.
     pub(crate) fn notify_successor(&mut self, out: &mut Outbox<Self>) {
         let Some(successor) = self.successors.first().cloned() else {
             // Alone, unless a predecessor has appeared.
             return match self.predecessor.clone() {
-                Some(peer) => self.ask(&peer, Question::Describe, Purpose::Candidate, out),
+                Some(peer) => {
+                    self.send_request(&peer, PeerRequest::GetInfo, Purpose::Candidate, out)
+                }
                 None => self.hand_over(out),
             };
         };
-        let question = match self.phase {
-            Phase::Member => Question::Notify,
+        let request = match self.phase {
+            Phase::Member => PeerRequest::Notify,
             Phase::Leaving(_) if self.is_announcing_leave() => return,
-            Phase::Leaving(_) => Question::TakeOver(self.successors.clone()),
-            Phase::Joining(_) | Phase::Left => Question::Describe,
+            Phase::Leaving(_) => PeerRequest::PrepareLeave(self.successors.clone()),
+            Phase::Joining(_) | Phase::Left => PeerRequest::GetInfo,
         };
-        self.ask(&successor, question, Purpose::Notify, out);
+        self.send_request(&successor, request, Purpose::Notify, out);
     }
 
     pub(crate) fn ping(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
         if !self.has_pending(peer.id) {
-            self.ask(peer, Question::Describe, Purpose::Ping, out);
+            self.send_request(peer, PeerRequest::GetInfo, Purpose::Ping, out);
         }
     }
 
-    /// Asks another node for the successor of this one, to find a separate ring.
-    fn strong_stabilise(&mut self, other: &Peer, out: &mut Outbox<Self>) {
-        let next = self.circle.after(self.config.me.id, 1);
-        self.look_up_through(other, next, Goal::StrongStabilise, out);
+    /// Looks up the successor of this node through another node, to find a separate ring.
+    fn strong_stabilize(&mut self, other: &Peer, out: &mut Outbox<Self>) {
+        let next = self.id_space.after(self.config.me.id, 1);
+        self.look_up_through(other, next, Goal::StrongStabilize, out);
     }
 
     pub(crate) fn is_before_successor(&self, id: Id) -> bool {
-        self.circle.is_between(id, self.config.me.id, self.successor().id)
+        self.id_space.is_between(id, self.config.me.id, self.successor().id)
     }
 
-    /// Zave's rectify: the sender may be the predecessor.
-    pub(crate) fn on_notify(&mut self, from: &Peer, out: &mut Outbox<Self>) {
+    /// Zave's `rectify`, the handler of `notify`: the sender may be the predecessor.
+    pub(crate) fn rectify(&mut self, from: &Peer, out: &mut Outbox<Self>) {
         if !self.is_member() {
             return;
         }
         match self.predecessor.clone() {
             None => self.set_predecessor(Some(from.clone()), out),
             Some(known) if known == *from => (),
-            Some(known) if self.circle.is_between(from.id, known.id, self.config.me.id) => {
+            Some(known) if self.id_space.is_between(from.id, known.id, self.config.me.id) => {
                 self.set_predecessor(Some(from.clone()), out);
             }
             // Only if the current predecessor is dead.
@@ -93,76 +103,71 @@ impl Chord {
         }
     }
 
-    pub(crate) fn on_notified(
+    pub(crate) fn on_notify_response(
         &mut self,
         from: &Peer,
-        description: Description,
+        info: NodeInfo,
         out: &mut Outbox<Self>,
     ) {
         if self.successors.first() != Some(from) {
             return;
         }
-        if description.leaving && self.is_leaving() {
-            return self.skip_leaving(from, &description.successors, out);
+        if info.leaving && self.is_leaving() {
+            return self.skip_leaving(from, &info.successors, out);
         }
-        if !description.member {
+        if !info.member {
             // The successor restarted and joins again, or is about to leave. A node that knows no
             // other waits for it.
             let others = self.successors.iter().chain(self.fingers.all()).chain(&self.predecessor);
             return match others.filter(|peer| *peer != from).count() {
                 0 => self.ping(from, out),
-                _ => self.remove_peer(from, &description.successors, out),
+                _ => self.remove_peer(from, &info.successors, out),
             };
         }
         let me = self.config.me.id;
-        let before = description.predecessor;
-        self.adopt_successor(from, &description.successors, out);
+        let before = info.predecessor;
+        self.adopt_successor(from, &info.successors, out);
         let accepted = before
             .as_ref()
-            .is_some_and(|peer| peer.id == me || self.circle.is_between(peer.id, me, from.id));
+            .is_some_and(|peer| peer.id == me || self.id_space.is_between(peer.id, me, from.id));
         self.set_accepted(accepted.then_some(from.id), out);
         if let Some(peer) = before
-            && self.circle.is_between(peer.id, me, from.id)
+            && self.id_space.is_between(peer.id, me, from.id)
         {
-            self.ask(&peer, Question::Describe, Purpose::Candidate, out);
+            self.send_request(&peer, PeerRequest::GetInfo, Purpose::Candidate, out);
         }
         self.hand_over(out);
     }
 
-    /// A node that may belong between this one and its successor has answered.
-    pub(crate) fn on_candidate(
-        &mut self,
-        from: &Peer,
-        description: Description,
-        out: &mut Outbox<Self>,
-    ) {
+    /// A node that may belong between this one and its successor has responded.
+    pub(crate) fn on_candidate(&mut self, from: &Peer, info: NodeInfo, out: &mut Outbox<Self>) {
         // A leaving node needs the right successor too, to hand over its keys.
         let on_ring = matches!(self.phase, Phase::Member | Phase::Leaving(_));
-        if description.member && on_ring && self.is_before_successor(from.id) {
-            self.adopt_successor(from, &description.successors, out);
+        if info.member && on_ring && self.is_before_successor(from.id) {
+            self.adopt_successor(from, &info.successors, out);
             self.notify_successor(out);
         }
     }
 
     pub(crate) fn on_separate_ring(&mut self, found: &Peer, out: &mut Outbox<Self>) {
         if self.is_before_successor(found.id) {
-            self.ask(found, Question::Describe, Purpose::Candidate, out);
+            self.send_request(found, PeerRequest::GetInfo, Purpose::Candidate, out);
         }
     }
 
-    pub(crate) fn on_probed(
+    pub(crate) fn on_probe_response(
         &mut self,
         from: &Peer,
-        description: &Description,
+        info: &NodeInfo,
         out: &mut Outbox<Self>,
     ) {
         match self.phase {
-            _ if !description.member => (),
-            Phase::Member => self.strong_stabilise(from, out),
+            _ if !info.member => (),
+            Phase::Member => self.strong_stabilize(from, out),
             // A successor for the keys was found after all.
             Phase::Leaving(_) if self.leaves_without_successor() => {
-                self.suspicion.remove_lost(from.id);
-                self.adopt_successor(from, &description.successors, out);
+                self.detector.remove_suspected(from.id);
+                self.adopt_successor(from, &info.successors, out);
                 self.hand_over(out);
             }
             Phase::Joining(_) | Phase::Leaving(_) | Phase::Left => (),
@@ -176,11 +181,11 @@ impl Chord {
             let last = successors.last().map_or(first.id, |peer| peer.id);
             // The list has gone all the way round.
             if successors.len() == self.config.replicas
-                || !self.circle.is_between(peer.id, last, self.config.me.id)
+                || !self.id_space.is_between(peer.id, last, self.config.me.id)
             {
                 break;
             }
-            if !self.suspicion.is_gone(peer.id) {
+            if !self.detector.is_gone(peer.id) {
                 successors.push(peer.clone());
             }
         }
@@ -203,25 +208,29 @@ impl Chord {
         }
     }
 
-    /// Removes a peer from all tables. `instead` are its successors, which replace it in the list.
-    pub(crate) fn remove_peer(&mut self, peer: &Peer, instead: &[Peer], out: &mut Outbox<Self>) {
+    /// Removes a peer from all tables. `replacements` are its successors.
+    pub(crate) fn remove_peer(
+        &mut self,
+        peer: &Peer,
+        replacements: &[Peer],
+        out: &mut Outbox<Self>,
+    ) {
         self.fingers.remove(peer.id);
         self.next_predecessor.take_if(|next| next == peer);
         if self.predecessor.as_ref() == Some(peer) {
-            let next_predecessor = self.next_predecessor.take();
-            let next_predecessor = next_predecessor
-                .filter(|next_predecessor| !self.suspicion.is_gone(next_predecessor.id));
-            self.set_predecessor(next_predecessor, out);
+            let next = self.next_predecessor.take().filter(|next| !self.detector.is_gone(next.id));
+            self.set_predecessor(next, out);
         }
         let Some(at) = self.successors.iter().position(|known| known == peer) else { return };
         let mut rest = self.successors.clone();
         rest.truncate(at);
-        let after = self.successors[at + 1..].iter().chain(instead).cloned().collect::<Vec<_>>();
+        let after =
+            self.successors[at + 1..].iter().chain(replacements).cloned().collect::<Vec<_>>();
         for next in after {
             let last = rest.last().map_or(self.config.me.id, |peer| peer.id);
             if rest.len() < self.config.replicas
-                && self.circle.is_between(next.id, last, self.config.me.id)
-                && !self.suspicion.is_gone(next.id)
+                && self.id_space.is_between(next.id, last, self.config.me.id)
+                && !self.detector.is_gone(next.id)
             {
                 rest.push(next);
             }
@@ -238,8 +247,8 @@ impl Chord {
     /// The nearest following node among the fingers and the predecessor.
     fn nearest(&self) -> Option<Peer> {
         let known = self.fingers.all().chain(&self.predecessor);
-        let known = known.filter(|peer| !self.suspicion.is_gone(peer.id));
-        known.min_by_key(|peer| self.circle.distance(self.config.me.id, peer.id)).cloned()
+        let known = known.filter(|peer| !self.detector.is_gone(peer.id));
+        known.min_by_key(|peer| self.id_space.distance(self.config.me.id, peer.id)).cloned()
     }
 
     pub(crate) fn set_predecessor(&mut self, predecessor: Option<Peer>, out: &mut Outbox<Self>) {
@@ -256,7 +265,7 @@ impl Chord {
         };
         let own = Interval::new(predecessor.id, self.config.me.id);
         match self.ready {
-            Some(ready) if ready.covers(own, self.circle) => self.ready = Some(own),
+            Some(ready) if ready.covers(own, self.id_space) => self.ready = Some(own),
             Some(_) | None => {
                 self.ready = None;
                 self.synced.clear();
@@ -270,7 +279,7 @@ impl Chord {
     }
 
     /// Records whether the first successor accepts this node as predecessor. Before it does, it may
-    /// have answered for this node's interval, so the keys must be compared again afterwards.
+    /// have served this node's interval, so the keys must be compared again afterwards.
     fn set_accepted(&mut self, by: Option<Id>, out: &mut Outbox<Self>) {
         let agrees_now = by.is_some() && self.accepted_by != by;
         self.accepted_by = by;
@@ -282,7 +291,7 @@ impl Chord {
         }
     }
 
-    /// Starts to answer requests if the successor has accepted this node and all replicas have been
+    /// Starts to serve requests if the successor has accepted this node and all replicas have been
     /// compared.
     pub(crate) fn try_become_ready(&mut self, out: &mut Outbox<Self>) {
         let confirmed = |peer: &Peer| self.synced.contains(&peer.id);
@@ -308,7 +317,7 @@ impl Chord {
         let me = self.config.me.id;
         if was_before && self.predecessor.is_none() {
             let next = predecessor.filter(|peer| {
-                peer.id != me && peer.id != from.id && !self.suspicion.is_gone(peer.id)
+                peer.id != me && peer.id != from.id && !self.detector.is_gone(peer.id)
             });
             self.set_predecessor(next, out);
         }

@@ -1,57 +1,60 @@
 //! The items of a node, ordered by position, and their fingerprints.
 //!
-//! The circle is divided into at most 1,024 equal parts. The fingerprint of each part is always up
-//! to date, so that two nodes find their differences without a scan (Meyer, "Range-Based Set
-//! Reconciliation", 2022, with one level of ranges).
+//! The identifier circle is divided into at most 1,024 equal buckets. The fingerprint of each
+//! bucket is always up to date, so that two nodes find their differences without a scan (Meyer,
+//! "Range-Based Set Reconciliation", 2022, with one level of ranges).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::{Circle, Content, Fingerprint, Id, Interval, Item, Key, Listing, Page, Stamp, Value};
-use crate::{ITEMS_BYTES, PAGE_STAMPS};
+use crate::{
+    Content, Fingerprint, Id, IdSpace, Interval, Item, Key, Listing, Page, Value, Version,
+};
+use crate::{ITEMS_BYTES, PAGE_KEYS};
 
-/// log₂ of the largest number of parts.
-const PARTS_BITS: u32 = 10;
+/// log₂ of the largest number of buckets.
+const BUCKET_BITS: u32 = 10;
 const ITEM_BYTES: u64 = 64;
-/// The most bytes of keys in one page, unless one key alone is longer.
+/// The maximum number of bytes of keys in one page, unless one key alone is longer.
 const PAGE_BYTES: usize = 256 << 10;
-/// The most items that one page of a list scans, so that a rare prefix does not block the node.
+/// The maximum number of items that one page of a list scans, so that a rare prefix does not block
+/// the node.
 const SCAN_LIMIT: usize = 16_384;
 
 #[derive(Debug)]
 pub(crate) struct Store {
-    circle: Circle,
+    id_space: IdSpace,
     items: BTreeMap<(Id, Key), StoredItem>,
-    /// The sums of all parts that have items.
-    parts: BTreeMap<u32, Sum>,
-    /// Removed keys by the time at which they are forgotten.
-    removals: BTreeMap<(Duration, Id, Key), ()>,
+    /// The sums of all buckets that have items.
+    buckets: BTreeMap<u32, Summary>,
+    /// The tombstones, by the time at which they expire.
+    tombstones: BTreeMap<(Duration, Id, Key), ()>,
     bytes: u64,
 }
 
 #[derive(Clone, Debug)]
 struct StoredItem {
-    stamp: Stamp,
+    version: Version,
     state: State,
 }
 
 #[derive(Clone, Debug)]
 enum State {
     Value(Value),
-    /// Removed; forgotten at this time.
-    Removed(Duration),
+    /// The key was removed. The tombstone expires at this time.
+    Tombstone(Duration),
 }
 
 /// Summary of a set of items.
 #[derive(Clone, Copy, Debug, Default)]
-struct Sum {
+struct Summary {
     fingerprint: Fingerprint,
     /// The number of keys that have values.
     values: u64,
 }
 
-impl Sum {
+impl Summary {
     fn add(&mut self, other: Self) {
         self.fingerprint.count += other.fingerprint.count;
         self.fingerprint.hash ^= other.fingerprint.hash;
@@ -66,24 +69,24 @@ impl Sum {
 }
 
 impl StoredItem {
-    fn sum(&self, id: Id, key: &[u8]) -> Sum {
-        let fingerprint = Fingerprint { count: 1, hash: hash(id, key, self.stamp) };
-        Sum { fingerprint, values: u64::from(matches!(self.state, State::Value(_))) }
+    fn sum(&self, id: Id, key: &[u8]) -> Summary {
+        let fingerprint = Fingerprint { count: 1, hash: hash(id, key, self.version) };
+        Summary { fingerprint, values: u64::from(matches!(self.state, State::Value(_))) }
     }
 
     fn bytes(&self, key: &[u8]) -> u64 {
         let value = match &self.state {
             State::Value(value) => value.len(),
-            State::Removed(_) => 0,
+            State::Tombstone(_) => 0,
         };
         (key.len() + value) as u64 + ITEM_BYTES
     }
 }
 
-/// FNV-1a with the finaliser of SplitMix64: the same on all nodes and in all versions. The stamp is
-/// unique, so the value need not be hashed.
-fn hash(id: Id, key: &[u8], stamp: Stamp) -> u64 {
-    let numbers = [id.0, stamp.version, stamp.write.origin.0, stamp.write.request_id.0];
+/// FNV-1a with the finaliser of SplitMix64: the same on all nodes and in all versions. The version
+/// is unique, so the value need not be hashed.
+fn hash(id: Id, key: &[u8], version: Version) -> u64 {
+    let numbers = [id.0, version.counter, version.write.origin.0, version.write.request_id.0];
     let bytes = numbers.iter().flat_map(|number| number.to_le_bytes()).chain(key.iter().copied());
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in bytes {
@@ -95,12 +98,12 @@ fn hash(id: Id, key: &[u8], stamp: Stamp) -> u64 {
 }
 
 impl Store {
-    pub(crate) fn new(circle: Circle) -> Self {
+    pub(crate) fn new(id_space: IdSpace) -> Self {
         Self {
-            circle,
+            id_space,
             items: BTreeMap::new(),
-            parts: BTreeMap::new(),
-            removals: BTreeMap::new(),
+            buckets: BTreeMap::new(),
+            tombstones: BTreeMap::new(),
             bytes: 0,
         }
     }
@@ -113,79 +116,79 @@ impl Store {
         self.bytes
     }
 
-    /// The last stamp of a key, and its value unless it was removed.
-    pub(crate) fn get(&self, id: Id, key: &Key) -> Option<(Stamp, Option<&Value>)> {
-        let held = self.items.get(&(id, key.clone()))?;
-        Some(match &held.state {
-            State::Value(value) => (held.stamp, Some(value)),
-            State::Removed(_) => (held.stamp, None),
+    /// The last version of a key, and its value unless it was removed.
+    pub(crate) fn get(&self, id: Id, key: &Key) -> Option<(Version, Option<&Value>)> {
+        let stored = self.items.get(&(id, key.clone()))?;
+        Some(match &stored.state {
+            State::Value(value) => (stored.version, Some(value)),
+            State::Tombstone(_) => (stored.version, None),
         })
     }
 
-    /// Stores an item if it is newer than the known one. Ignores removals that are older than
-    /// `remembers`.
-    pub(crate) fn merge(&mut self, item: Item, now: Duration, remembers: Duration) -> bool {
-        let Item { id, key, stamp, content } = item;
-        let place = (id, key);
-        if self.items.get(&place).is_some_and(|held| stamp <= held.stamp) {
+    /// Stores an item if it is newer than the known one. Ignores tombstones that are older than
+    /// `tombstone_ttl`.
+    pub(crate) fn merge(&mut self, item: Item, now: Duration, tombstone_ttl: Duration) -> bool {
+        let Item { id, key, version, content } = item;
+        let item_key = (id, key.clone());
+        if self.items.get(&item_key).is_some_and(|stored| version <= stored.version) {
             return false;
         }
         let state = match content {
             Content::Value(value) => State::Value(value),
-            Content::Removed(age) => match remembers.checked_sub(age) {
-                Some(left) if !left.is_zero() => State::Removed(now + left),
+            Content::Tombstone(age) => match tombstone_ttl.checked_sub(age) {
+                Some(left) if !left.is_zero() => State::Tombstone(now + left),
                 Some(_) | None => return false,
             },
         };
-        self.forget(&place);
-        let held = StoredItem { stamp, state };
-        self.bytes += held.bytes(&place.1);
-        self.parts.entry(self.part(place.0)).or_default().add(held.sum(place.0, &place.1));
-        if let State::Removed(until) = held.state {
-            self.removals.insert((until, place.0, place.1.clone()), ());
+        self.delete(&item_key);
+        let stored = StoredItem { version, state };
+        self.bytes += stored.bytes(&key);
+        self.buckets.entry(self.bucket(id)).or_default().add(stored.sum(id, &key));
+        if let State::Tombstone(until) = stored.state {
+            self.tombstones.insert((until, id, key), ());
         }
-        self.items.insert(place, held);
+        self.items.insert(item_key, stored);
         true
     }
 
-    pub(crate) fn forget(&mut self, place: &(Id, Key)) {
-        let Some(held) = self.items.remove(place) else { return };
-        self.bytes -= held.bytes(&place.1);
-        if let State::Removed(until) = held.state {
-            self.removals.remove(&(until, place.0, place.1.clone()));
+    pub(crate) fn delete(&mut self, item_key: &(Id, Key)) {
+        let Some(((id, key), stored)) = self.items.remove_entry(item_key) else { return };
+        self.bytes -= stored.bytes(&key);
+        if let State::Tombstone(until) = stored.state {
+            self.tombstones.remove(&(until, id, key.clone()));
         }
-        let part = self.part(place.0);
-        if let Some(sum) = self.parts.get_mut(&part) {
-            sum.subtract(held.sum(place.0, &place.1));
+        let bucket = self.bucket(id);
+        if let Some(sum) = self.buckets.get_mut(&bucket) {
+            sum.subtract(stored.sum(id, &key));
             if sum.fingerprint.count == 0 {
-                self.parts.remove(&part);
+                self.buckets.remove(&bucket);
             }
         }
     }
 
-    /// Forgets removed keys whose time is over.
+    /// Deletes expired tombstones.
     pub(crate) fn expire(&mut self, now: Duration) {
-        while let Some(entry) = self.removals.first_entry().filter(|entry| entry.key().0 <= now) {
+        while let Some(entry) = self.tombstones.first_entry().filter(|entry| entry.key().0 <= now) {
             let ((_, id, key), ()) = entry.remove_entry();
-            self.forget(&(id, key));
+            self.delete(&(id, key));
         }
     }
 
     /// The item of a key for another node.
     pub(crate) fn item(
         &self,
-        place: &(Id, Key),
+        item_key: &(Id, Key),
         now: Duration,
-        remembers: Duration,
+        tombstone_ttl: Duration,
     ) -> Option<Item> {
-        let held = self.items.get(place)?;
-        let content = match &held.state {
+        let ((id, key), stored) = self.items.get_key_value(item_key)?;
+        let content = match &stored.state {
             State::Value(value) => Content::Value(value.clone()),
-            State::Removed(until) => {
-                Content::Removed(remembers.saturating_sub(until.saturating_sub(now)))
+            State::Tombstone(until) => {
+                Content::Tombstone(tombstone_ttl.saturating_sub(until.saturating_sub(now)))
             }
         };
-        Some(Item { id: place.0, key: place.1.clone(), stamp: held.stamp, content })
+        Some(Item { id: *id, key: key.clone(), version: stored.version, content })
     }
 
     /// A page of the keys with values after `after`, up to the position `last`, that begin with
@@ -194,14 +197,14 @@ impl Store {
         let mut listing = Listing::default();
         let (mut bytes, mut seen) = (0, 0);
         let rest = self.items.range((Bound::Excluded(after), Bound::Unbounded));
-        for (place, held) in rest.take_while(|((id, _), _)| *id <= last) {
-            if matches!(held.state, State::Value(_)) && place.1.starts_with(prefix) {
-                bytes += place.1.len();
-                listing.keys.push(place.clone());
+        for (item_key @ (_, key), stored) in rest.take_while(|((id, _), _)| *id <= last) {
+            if matches!(stored.state, State::Value(_)) && key.starts_with(prefix) {
+                bytes += key.len();
+                listing.keys.push(item_key.clone());
             }
             seen += 1;
             if limit <= listing.keys.len() || PAGE_BYTES <= bytes || seen == SCAN_LIMIT {
-                listing.next = Some(place.clone());
+                listing.next = Some(item_key.clone());
                 break;
             }
         }
@@ -217,43 +220,43 @@ impl Store {
     }
 
     pub(crate) fn all_values(&self) -> u64 {
-        self.parts.values().map(|sum| sum.values).sum()
+        self.buckets.values().map(|sum| sum.values).sum()
     }
 
-    fn sum(&self, interval: Interval) -> Sum {
-        let mut all = Sum::default();
+    fn sum(&self, interval: Interval) -> Summary {
+        let mut all = Summary::default();
         for (_, sum) in self.sums(interval) {
             all.add(sum);
         }
         all
     }
 
-    /// The fingerprint of each part in an interval, without empty parts.
+    /// The fingerprint of each bucket in an interval, without empty buckets.
     pub(crate) fn fingerprints(&self, interval: Interval) -> Vec<(u32, Fingerprint)> {
-        let mut all = BTreeMap::<u32, Sum>::new();
-        for (part, sum) in self.sums(interval) {
-            all.entry(part).or_default().add(sum);
+        let mut all = BTreeMap::<u32, Summary>::new();
+        for (bucket, sum) in self.sums(interval) {
+            all.entry(bucket).or_default().add(sum);
         }
-        all.into_iter().map(|(part, sum)| (part, sum.fingerprint)).collect()
+        all.into_iter().map(|(bucket, sum)| (bucket, sum.fingerprint)).collect()
     }
 
-    /// Sums of an interval by part, without empty parts. A part occurs twice if the interval ends
-    /// where it begins.
-    fn sums(&self, interval: Interval) -> Vec<(u32, Sum)> {
+    /// Sums of an interval by bucket, without empty buckets. A bucket occurs twice if the interval
+    /// ends where it begins.
+    fn sums(&self, interval: Interval) -> Vec<(u32, Summary)> {
         let mut sums = Vec::new();
-        for (first, last) in interval.ranges(self.circle) {
-            let (lowest, highest) = (self.part(first), self.part(last));
-            for (part, sum) in self.parts.range(lowest..=highest) {
-                let (begin, end) = self.part_range(*part);
+        for (first, last) in interval.ranges(self.id_space) {
+            let (lowest, highest) = (self.bucket(first), self.bucket(last));
+            for (bucket, sum) in self.buckets.range(lowest..=highest) {
+                let (begin, end) = self.bucket_range(*bucket);
                 if first <= begin && end <= last {
-                    sums.push((*part, *sum));
+                    sums.push((*bucket, *sum));
                 } else {
-                    let mut some = Sum::default();
-                    for ((id, key), held) in self.between(begin.max(first), end.min(last)) {
-                        some.add(held.sum(*id, key));
+                    let mut some = Summary::default();
+                    for ((id, key), stored) in self.between(begin.max(first), end.min(last)) {
+                        some.add(stored.sum(*id, key));
                     }
                     if some.fingerprint.count > 0 {
-                        sums.push((*part, some));
+                        sums.push((*bucket, some));
                     }
                 }
             }
@@ -261,18 +264,17 @@ impl Store {
         sums
     }
 
-    /// The fewest ranges of an interval that cover these parts and fit into one page each.
-    pub(crate) fn cover(&self, interval: Interval, parts: &BTreeSet<u32>) -> Vec<(Id, Id)> {
+    /// The fewest ranges of an interval that cover these buckets and fit into one page each.
+    pub(crate) fn cover(&self, interval: Interval, buckets: &BTreeSet<u32>) -> Vec<(Id, Id)> {
         let mut ranges = Vec::<(Id, Id)>::new();
-        for (first, last) in interval.ranges(self.circle) {
+        for (first, last) in interval.ranges(self.id_space) {
             let mut fresh = true;
-            for part in parts.range(self.part(first)..=self.part(last)) {
-                let (begin, end) = self.part_range(*part);
+            for bucket in buckets.range(self.bucket(first)..=self.bucket(last)) {
+                let (begin, end) = self.bucket_range(*bucket);
                 let (begin, end) = (begin.max(first), end.min(last));
                 match ranges.last_mut().filter(|_| !fresh) {
                     Some(range)
-                        if self.between(range.0, end).take(PAGE_STAMPS + 1).count()
-                            <= PAGE_STAMPS =>
+                        if self.between(range.0, end).take(PAGE_KEYS + 1).count() <= PAGE_KEYS =>
                     {
                         range.1 = end;
                     }
@@ -284,22 +286,22 @@ impl Store {
         ranges
     }
 
-    pub(crate) fn has_part(&self, part: u32) -> bool {
-        part <= self.part(self.circle.last())
+    pub(crate) fn has_bucket(&self, bucket: u32) -> bool {
+        bucket <= self.bucket(self.id_space.last())
     }
 
-    fn part(&self, id: Id) -> u32 {
-        let part = self.circle.after(id, 0).0 >> (self.circle.bits() - self.part_bits());
-        u32::try_from(part).expect("there are at most 1,024 parts")
+    fn bucket(&self, id: Id) -> u32 {
+        let bucket = self.id_space.after(id, 0).0 >> (self.id_space.bits() - self.bucket_bits());
+        u32::try_from(bucket).expect("there are at most 1,024 buckets")
     }
 
-    fn part_bits(&self) -> u32 {
-        self.circle.bits().min(PARTS_BITS)
+    fn bucket_bits(&self) -> u32 {
+        self.id_space.bits().min(BUCKET_BITS)
     }
 
-    fn part_range(&self, part: u32) -> (Id, Id) {
-        let width = self.circle.bits() - self.part_bits();
-        let begin = u64::from(part) << width;
+    fn bucket_range(&self, bucket: u32) -> (Id, Id) {
+        let width = self.id_space.bits() - self.bucket_bits();
+        let begin = u64::from(bucket) << width;
         (Id(begin), Id(begin | ((1 << width) - 1)))
     }
 
@@ -308,25 +310,25 @@ impl Store {
         self.items.range(begin..).take_while(move |((id, _), _)| *id <= last)
     }
 
-    /// The stamps of a range after `after`, as many as fit into one page.
+    /// The versions of a range after `after`, as many as fit into one page.
     pub(crate) fn page(&self, first: Id, last: Id, after: Option<(Id, Key)>, offer: bool) -> Page {
-        let mut stamps = Vec::new();
+        let mut versions = Vec::new();
         let mut bytes = 0;
         let mut up_to = None;
         let begin = after.clone().unwrap_or((first, Key::default()));
-        let rest = self.between(begin.0, last).filter(|(place, _)| match &after {
-            Some(after) => after < *place,
+        let rest = self.between(begin.0, last).filter(|(item_key, _)| match &after {
+            Some(after) => after < *item_key,
             None => true,
         });
-        for ((id, key), held) in rest {
-            if stamps.len() == PAGE_STAMPS || (PAGE_BYTES < bytes + key.len() && bytes > 0) {
-                up_to = stamps.last().map(|(id, key, _): &(Id, Key, Stamp)| (*id, key.clone()));
+        for ((id, key), stored) in rest {
+            if versions.len() == PAGE_KEYS || (PAGE_BYTES < bytes + key.len() && bytes > 0) {
+                up_to = versions.last().map(|(id, key, _): &(Id, Key, Version)| (*id, key.clone()));
                 break;
             }
             bytes += key.len();
-            stamps.push((*id, key.clone(), held.stamp));
+            versions.push((*id, key.clone(), stored.version));
         }
-        Page { first, last, after, up_to, stamps, offer }
+        Page { first, last, after, up_to, versions, offer }
     }
 
     /// Compares a peer's page with this store. Returns the keys that are missing or older here, the
@@ -336,47 +338,47 @@ impl Store {
         &self,
         page: &Page,
         now: Duration,
-        remembers: Duration,
+        tombstone_ttl: Duration,
     ) -> (Vec<(Id, Key)>, Vec<Item>, bool) {
         let theirs: BTreeMap<_, _> =
-            page.stamps.iter().map(|(id, key, stamp)| ((*id, key.clone()), *stamp)).collect();
-        let lacks = |place: &(Id, Key), stamp: Stamp| {
-            self.items.get(place).is_none_or(|held| held.stamp < stamp)
+            page.versions.iter().map(|(id, key, version)| ((*id, key.clone()), *version)).collect();
+        let lacks = |item_key: &(Id, Key), version: Version| {
+            self.items.get(item_key).is_none_or(|stored| stored.version < version)
         };
-        let wants = theirs.iter().filter(|(place, stamp)| lacks(place, **stamp));
-        let wants = wants.map(|(place, _)| place.clone()).collect();
-        let mut news = Items::default();
+        let missing_keys = theirs.iter().filter(|(item_key, version)| lacks(item_key, **version));
+        let missing_keys = missing_keys.map(|(item_key, _)| item_key.clone()).collect();
+        let mut newer_items = Items::default();
         if page.offer {
-            return (wants, news.items, false);
+            return (missing_keys, newer_items.items, false);
         }
         let begin = page.after.as_ref().map_or(page.first, |(id, _)| *id);
-        for (place, held) in self.between(begin, page.last) {
-            if page.after.as_ref().is_some_and(|after| place <= after) {
+        for (item_key, stored) in self.between(begin, page.last) {
+            if page.after.as_ref().is_some_and(|after| item_key <= after) {
                 continue;
             }
-            if page.up_to.as_ref().is_some_and(|up_to| up_to < place) {
+            if page.up_to.as_ref().is_some_and(|up_to| up_to < item_key) {
                 break;
             }
-            if theirs.get(place).is_some_and(|stamp| held.stamp <= *stamp) {
+            if theirs.get(item_key).is_some_and(|version| stored.version <= *version) {
                 continue;
             }
-            if !news.take(self.item(place, now, remembers)) {
-                return (wants, news.items, true);
+            if !newer_items.take(self.item(item_key, now, tombstone_ttl)) {
+                return (missing_keys, newer_items.items, true);
             }
         }
-        (wants, news.items, false)
+        (missing_keys, newer_items.items, false)
     }
 
     /// The items of these keys that fit into one message, and whether those are all.
     pub(crate) fn items(
         &self,
-        places: &[(Id, Key)],
+        item_keys: &[(Id, Key)],
         now: Duration,
-        remembers: Duration,
+        tombstone_ttl: Duration,
     ) -> (Vec<Item>, bool) {
         let mut some = Items::default();
-        for place in places {
-            if !some.take(self.item(place, now, remembers)) {
+        for item_key in item_keys {
+            if !some.take(self.item(item_key, now, tombstone_ttl)) {
                 return (some.items, false);
             }
         }
@@ -387,14 +389,13 @@ impl Store {
     pub(crate) fn first_outside(&self, intervals: &[Interval]) -> Option<(Id, Key)> {
         let mut next = Some(Id(0));
         while let Some(begin) = next {
-            let (place, _) = self.items.range((begin, Key::default())..).next()?;
-            let Some(inside) = intervals.iter().find(|one| one.contains(place.0, self.circle))
-            else {
-                return Some(place.clone());
+            let (item_key @ (id, _), _) = self.items.range((begin, Key::default())..).next()?;
+            let Some(inside) = intervals.iter().find(|one| one.contains(*id, self.id_space)) else {
+                return Some(item_key.clone());
             };
             // Continue after that interval, unless it reaches the end of the circle.
-            let end = self.circle.after(inside.to, 1);
-            next = (place.0 < end && inside.after != inside.to).then_some(end);
+            let end = self.id_space.after(inside.to, 1);
+            next = (*id < end && inside.after != inside.to).then_some(end);
         }
         None
     }
@@ -411,11 +412,11 @@ impl Items {
         let Some(item) = item else { return true };
         let value = match &item.content {
             Content::Value(value) => value.len(),
-            Content::Removed(_) => 0,
+            Content::Tombstone(_) => 0,
         };
         let bytes = item.key.len() + value;
         if !self.items.is_empty()
-            && (ITEMS_BYTES < self.bytes + bytes || self.items.len() == PAGE_STAMPS)
+            && (ITEMS_BYTES < self.bytes + bytes || self.items.len() == PAGE_KEYS)
         {
             return false;
         }

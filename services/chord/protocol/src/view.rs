@@ -19,47 +19,58 @@ pub struct View {
     pub predecessor: Option<Peer>,
     /// The nodes after it, in order; empty when it is alone.
     pub successors: Vec<Peer>,
-    /// Runs of equal fingers: first index (from 0), length, and node.
-    pub fingers: Vec<(u32, u32, Peer)>,
-    /// The interval for which it answers requests, if it is ready.
+    /// The finger table, with adjacent equal fingers combined.
+    pub fingers: Vec<FingerRun>,
+    /// The interval for which it serves requests, if it is ready.
     pub ready: Option<Interval>,
     /// Keys for which it is responsible.
     pub keys: u64,
     /// Keys that it replicates for others.
-    pub copies: u64,
+    pub replica_keys: u64,
     /// Bytes of all keys and values, replicas included.
     pub bytes: u64,
     /// The size above which it rejects saves.
     pub bytes_limit: u64,
     /// Saves and removes that wait for replicas.
-    pub writing: usize,
+    pub pending_writes: usize,
     /// Lookups in progress.
     pub lookups: usize,
     /// The number of members by the last count.
-    pub counted: u64,
+    pub member_count: u64,
     /// Whether the last count that it began returned to it; `None` before the first.
     pub on_ring: Option<bool>,
-    /// Suspected nodes, which it retries now and then.
-    pub lost: Vec<Peer>,
+    /// Suspected nodes, which it retries periodically.
+    pub suspected: Vec<Peer>,
     /// Counters.
     pub totals: Totals,
+}
+
+/// A run of fingers that point to the same node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FingerRun {
+    /// The index of the first, from 0.
+    pub index: u32,
+    /// The length of the run.
+    pub count: u32,
+    /// The node.
+    pub peer: Peer,
 }
 
 /// Counters since the start of the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
-    /// Operations of its own callers that were carried out.
-    pub performed: u64,
-    /// Operations of its own callers that were refused or timed out.
-    pub refused: u64,
-    /// Hops of the lookups of the operations that were carried out.
+    /// Operations of its own callers that were executed.
+    pub completed: u64,
+    /// Operations of its own callers that were rejected or timed out.
+    pub failed: u64,
+    /// Hops of the lookups of the operations that were executed.
     pub hops: u64,
     /// Their total time.
-    pub took: Duration,
-    /// Operations that it carried out as the responsible node.
+    pub lookup_time: Duration,
+    /// Operations that it executed as the responsible node.
     pub served: u64,
     /// Suspected nodes.
-    pub suspected: u64,
+    pub suspicions: u64,
     /// Items that it sent because a replica lacked them.
     pub repaired: u64,
     /// Invalid or unexpected messages.

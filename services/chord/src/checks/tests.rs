@@ -9,8 +9,8 @@ use super::ChordChecks;
 const IDS: [u64; 6] = [2, 16, 24, 25, 26, 31];
 
 fn peer(id: u64) -> Value {
-    let shown = if id > 1 << 53 { json!(id.to_string()) } else { json!(id) };
-    json!({"id": shown, "address": format!("10.0.0.1:{}", id % 60_000)})
+    let value = if id > 1 << 53 { json!(id.to_string()) } else { json!(id) };
+    json!({"id": value, "address": format!("10.0.0.1:{}", id % 60_000)})
 }
 
 fn peers(ids: &[u64]) -> Value {
@@ -19,8 +19,8 @@ fn peers(ids: &[u64]) -> Value {
 
 fn ring(ids: &[u64], bits: u32) -> Vec<Actor> {
     let count = ids.len();
-    let node = |(place, id): (usize, &u64)| {
-        let next = |steps: usize| ids[(place + steps) % count];
+    let node = |(index, id): (usize, &u64)| {
+        let next = |steps: usize| ids[(index + steps) % count];
         let before = next(count - 1);
         let alone = count == 1;
         let successors = (1..count).take(3).map(next).collect::<Vec<_>>();
@@ -28,8 +28,8 @@ fn ring(ids: &[u64], bits: u32) -> Vec<Actor> {
             "predecessor": if alone { json!(null) } else { peer(before) },
             "successors": peers(&successors), "fingers": [],
             "ready": {"after": peer(before)["id"], "to": peer(*id)["id"]},
-            "keys": 0, "copies": 0, "bytes": 0, "bytes_limit": 1, "writing": 0, "lookups": 0,
-            "counted": count, "on_ring": true, "lost": [], "totals": {"performed": 0}});
+            "keys": 0, "replica_keys": 0, "bytes": 0, "bytes_limit": 1, "pending_writes": 0, "lookups": 0,
+            "member_count": count, "on_ring": true, "suspected": [], "totals": {"completed": 0}});
         Actor::new(&format!("chord/{id}"), view)
     };
     // The registry shows no view.
@@ -44,29 +44,29 @@ fn view(ring: &mut [Actor], id: u64) -> &mut Value {
 }
 
 /// Every node shows a new view, 150 ms apart.
-fn show(stage: &mut Stage, ring: &mut [Actor]) {
+fn publish_views(stage: &mut Stage, ring: &mut [Actor]) {
     for actor in ring {
         if let Some(view) = &mut actor.view {
-            view["totals"]["performed"] = stage.at.into();
+            view["totals"]["completed"] = stage.at.into();
         }
         stage.see(actor);
         stage.pass(150);
     }
 }
 
-fn rest(stage: &mut Stage, ring: &mut [Actor]) {
-    show(stage, ring);
+fn wait_until_stable(stage: &mut Stage, ring: &mut [Actor]) {
+    publish_views(stage, ring);
     stage.pass(40_000);
-    show(stage, ring);
+    publish_views(stage, ring);
     stage.pass(40_000);
-    show(stage, ring);
+    publish_views(stage, ring);
     stage.pass(2_000);
 }
 
 /// A ring that is stable.
-fn rested(ids: &[u64], bits: u32) -> (Stage, Vec<Actor>) {
+fn stable_ring(ids: &[u64], bits: u32) -> (Stage, Vec<Actor>) {
     let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(ids, bits));
-    rest(&mut stage, &mut ring);
+    wait_until_stable(&mut stage, &mut ring);
     (stage, ring)
 }
 
@@ -75,8 +75,8 @@ fn stable_ring_of_any_size_passes() {
     let longest = [0, 1, (1 << 53) + 1, u64::MAX - 1, u64::MAX];
     let short = (1..=IDS.len()).map(|count| (&IDS[..count], 5));
     for (ids, bits) in short.chain([(&longest[..], 64)]) {
-        let (mut stage, _) = rested(ids, bits);
-        for id in ["one-ring", "one-owner", "counted", "own-places"] {
+        let (mut stage, _) = stable_ring(ids, bits);
+        for id in ["one-ring", "one-owner", "member-count", "own-interval"] {
             stage.assert_passed(&format!("chord/{id}"));
         }
     }
@@ -88,11 +88,11 @@ fn disagreement_in_a_stable_ring_is_a_violation() {
         (24, "successors", peers(&[26, 31]), "one-ring", "successors [26, 31], not [25, 26]"),
         (24, "predecessor", peer(2), "one-owner", "24 has the predecessor 2, not 16"),
         (2, "ready", json!(null), "one-owner", "2 does not serve its keys"),
-        (16, "counted", json!(5), "counted", "16 counted 5 members of 6"),
+        (16, "member_count", json!(5), "member-count", "16 counted 5 members of 6"),
     ] {
-        let (mut stage, mut ring) = rested(&IDS, 5);
+        let (mut stage, mut ring) = stable_ring(&IDS, 5);
         view(&mut ring, id)[field] = value;
-        rest(&mut stage, &mut ring);
+        wait_until_stable(&mut stage, &mut ring);
         stage.assert_failed(&format!("chord/{guarantee}"), &[evidence]);
     }
 }
@@ -105,18 +105,18 @@ fn wrong_interval_is_reported_at_once() {
     ] {
         let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS, 5));
         view(&mut ring, 24)[field] = value;
-        show(&mut stage, &mut ring);
-        stage.assert_failed("chord/own-places", &[evidence]);
+        publish_views(&mut stage, &mut ring);
+        stage.assert_failed("chord/own-interval", &[evidence]);
     }
 }
 
 #[test]
-fn changing_ring_is_not_judged() {
+fn changing_ring_is_not_checked() {
     let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS, 5));
     view(&mut ring, 24)["successors"] = peers(&[26]);
-    show(&mut stage, &mut ring);
+    publish_views(&mut stage, &mut ring);
     stage.pass(50_000);
-    show(&mut stage, &mut ring);
+    publish_views(&mut stage, &mut ring);
     stage.assert_inconclusive("chord/one-ring");
     // A change of the wall clock does not count.
     stage.at += 3_600_000;
@@ -125,22 +125,22 @@ fn changing_ring_is_not_judged() {
 }
 
 #[test]
-fn unready_node_is_allowed_while_keys_arrive() {
-    let (mut stage, mut ring) = rested(&IDS, 5);
+fn node_may_be_not_ready_while_keys_arrive() {
+    let (mut stage, mut ring) = stable_ring(&IDS, 5);
     view(&mut ring, 25)["ready"] = json!(null);
-    for copies in 0..20 {
-        view(&mut ring, 26)["copies"] = copies.into();
-        show(&mut stage, &mut ring);
+    for replica_keys in 0..20 {
+        view(&mut ring, 26)["replica_keys"] = replica_keys.into();
+        publish_views(&mut stage, &mut ring);
         stage.pass(8_000);
     }
     stage.assert_none_failed();
-    rest(&mut stage, &mut ring);
+    wait_until_stable(&mut stage, &mut ring);
     stage.assert_failed("chord/one-owner", &["25 does not serve its keys"]);
 }
 
 #[test]
-fn suspended_member_prevents_a_verdict() {
-    let (mut stage, mut ring) = rested(&IDS, 5);
+fn suspended_member_is_no_violation() {
+    let (mut stage, mut ring) = stable_ring(&IDS, 5);
     // Node 25 is suspended, and the others have restarted without it.
     for actor in ring.iter_mut().filter(|actor| actor.key != "chord/25") {
         actor.started = Some(stage.at);
@@ -150,7 +150,7 @@ fn suspended_member_prevents_a_verdict() {
     view(&mut ring, 26)["ready"]["after"] = 24.into();
     let stopped = ring.remove(3);
     for _ in 0..3 {
-        rest(&mut stage, &mut ring);
+        wait_until_stable(&mut stage, &mut ring);
         stage.see(&stopped);
     }
     stage.assert_none_failed();
@@ -158,62 +158,62 @@ fn suspended_member_prevents_a_verdict() {
 
 #[test]
 fn crash_and_repair_are_no_violation() {
-    let (mut stage, mut ring) = rested(&IDS, 5);
+    let (mut stage, mut ring) = stable_ring(&IDS, 5);
     let mut dead = ring.remove(3);
     dead.reachable = false;
     stage.see(&dead);
-    // While other nodes still name it, the ring is not judged.
-    rest(&mut stage, &mut ring);
+    // While other nodes still name it, the ring is not checked.
+    wait_until_stable(&mut stage, &mut ring);
     let checked = stage.guarantee("chord/one-ring").checked;
-    let mut mended = super::tests::ring(&[2, 16, 24, 26, 31], 5);
-    view(&mut mended, 24)["lost"] = peers(&[25]);
-    rest(&mut stage, &mut mended);
-    assert!(checked < stage.guarantee("chord/one-ring").checked, "it is judged without the dead");
+    let mut repaired = super::tests::ring(&[2, 16, 24, 26, 31], 5);
+    view(&mut repaired, 24)["suspected"] = peers(&[25]);
+    wait_until_stable(&mut stage, &mut repaired);
+    assert!(checked < stage.guarantee("chord/one-ring").checked, "no check after the repair");
     stage.assert_none_failed();
 }
 
 #[test]
-fn ring_is_not_judged_while_a_node_joins_or_leaves() {
+fn ring_is_not_checked_while_a_node_joins_or_leaves() {
     for phase in ["joining", "leaving"] {
         let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS[..5], 5));
         view(&mut ring, 26)["ready"] = json!(null);
         let mut new = super::tests::ring(&IDS, 5).remove(5);
-        let shown = new.view.as_mut().expect("it has one");
-        (shown["phase"], shown["ready"]) = (phase.into(), json!(null));
+        let value = new.view.as_mut().expect("it has one");
+        (value["phase"], value["ready"]) = (phase.into(), json!(null));
         ring.push(new);
-        rest(&mut stage, &mut ring);
+        wait_until_stable(&mut stage, &mut ring);
         stage.assert_inconclusive("chord/one-owner");
         ring.pop();
         stage.checker.forget(stage.at, "chord/31");
-        rest(&mut stage, &mut ring);
+        wait_until_stable(&mut stage, &mut ring);
         stage.assert_failed("chord/one-owner", &["26 does not serve its keys"]);
     }
 }
 
 #[test]
 fn partitioned_rings_are_no_violation() {
-    let (mut stage, _) = rested(&IDS, 5);
+    let (mut stage, _) = stable_ring(&IDS, 5);
     let (mut left, mut right) = (ring(&[2, 16, 24], 5), ring(&[25, 26, 31], 5));
-    view(&mut left, 24)["lost"] = peers(&[25]);
+    view(&mut left, 24)["suspected"] = peers(&[25]);
     left.append(&mut right);
     for _ in 0..5 {
-        rest(&mut stage, &mut left);
+        wait_until_stable(&mut stage, &mut left);
     }
     stage.assert_none_failed();
     // If no node is suspected, there must be one ring.
-    view(&mut left, 24)["lost"] = json!([]);
-    rest(&mut stage, &mut left);
+    view(&mut left, 24)["suspected"] = json!([]);
+    wait_until_stable(&mut stage, &mut left);
     stage.assert_failed("chord/one-ring", &["one ring is 25 → 26 → 31"]);
 }
 
 #[test]
-fn ring_with_a_fault_or_an_unobserved_node_is_not_judged() {
+fn ring_with_a_fault_or_an_unobserved_node_is_not_checked() {
     let changes: [fn(&mut Vec<Actor>); 2] =
         [|ring| ring[0].faulty = true, |ring| drop(ring.remove(1))];
     for change in changes {
         let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS, 5));
         change(&mut ring);
-        rest(&mut stage, &mut ring);
+        wait_until_stable(&mut stage, &mut ring);
         stage.assert_inconclusive("chord/one-ring");
     }
 }

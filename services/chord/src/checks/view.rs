@@ -1,24 +1,24 @@
 //! Reads the view of a node.
 
-use chord_protocol::{Circle, Id, Interval, Member, Peer};
+use chord_protocol::{Id, IdSpace, Interval, Member, Peer};
 use command::checks::{field, list, number, optional};
 use serde_json::Value;
 
 const SUCCESSORS_LIMIT: usize = 16;
-/// The most lost nodes that a node looks for.
-const LOST_LIMIT: usize = 64;
+/// The maximum number of suspected nodes in a view.
+const SUSPECTED_LIMIT: usize = 64;
 
 /// The part of a view that does not change while the ring is stable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Topology {
     pub(super) node: Peer,
-    pub(super) circle: Circle,
+    pub(super) id_space: IdSpace,
     pub(super) phase: Phase,
     pub(super) predecessor: Option<Peer>,
     pub(super) successors: Vec<Peer>,
-    /// The interval for which it answers requests.
+    /// The interval for which it serves requests.
     pub(super) ready: Option<Interval>,
-    pub(super) lost: Vec<Peer>,
+    pub(super) suspected: Vec<Peer>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) enum Phase {
 pub(super) struct View {
     pub(super) topology: Topology,
     /// The member count; 0 before the first one.
-    pub(super) counted: u64,
+    pub(super) member_count: u64,
     /// Numbers that change while keys are replicated.
     pub(super) load: [u64; 4],
 }
@@ -42,7 +42,7 @@ impl View {
     /// Returns `None` for an invalid view.
     pub(super) fn read(view: &Value) -> Option<Self> {
         let bits = field(view, "bits").and_then(|bits| u32::try_from(bits).ok());
-        let circle = Circle::new(bits.filter(|bits| (1..=64).contains(bits))?);
+        let id_space = IdSpace::new(bits.filter(|bits| (1..=64).contains(bits))?);
         let phase = match view.get("phase")?.as_str()? {
             "joining" => Phase::Joining,
             "member" => Phase::Member,
@@ -50,7 +50,7 @@ impl View {
             "left" => Phase::Left,
             _ => return None,
         };
-        let id = |value: &Value| number(value).map(Id).filter(|id| circle.contains(*id));
+        let id = |value: &Value| number(value).map(Id).filter(|id| id_space.contains(*id));
         let peer = |value: &Value| {
             let address = value.get("address")?.as_str()?.into();
             Some(Peer { id: id(value.get("id")?)?, address })
@@ -62,15 +62,15 @@ impl View {
         Some(Self {
             topology: Topology {
                 node: peer(view.get("node")?)?,
-                circle,
+                id_space,
                 phase,
                 predecessor: optional(view, "predecessor", peer)?,
                 successors: list(view.get("successors")?, SUCCESSORS_LIMIT, peer)?,
                 ready: optional(view, "ready", interval)?,
-                lost: list(view.get("lost")?, LOST_LIMIT, peer)?,
+                suspected: list(view.get("suspected")?, SUSPECTED_LIMIT, peer)?,
             },
-            counted: field(view, "counted")?,
-            load: [load("keys"), load("copies"), load("bytes"), repaired.unwrap_or_default()],
+            member_count: field(view, "member_count")?,
+            load: [load("keys"), load("replica_keys"), load("bytes"), repaired.unwrap_or_default()],
         })
     }
 
@@ -83,11 +83,11 @@ impl View {
         Member { node, predecessor, successors, replicas, ready }
     }
 
-    /// Describes a wrong interval, if the node answers for one.
+    /// Describes a wrong interval, if the node serves one.
     pub(super) fn interval_violation(&self) -> Option<String> {
         let Topology { node, predecessor, ready, phase, .. } = &self.topology;
         let (id, ready) = (node.id, (*ready)?);
-        // A node without a predecessor is alone and answers for the whole circle.
+        // A node without a predecessor is alone and serves the whole circle.
         let own = Interval::new(predecessor.as_ref().unwrap_or(node).id, id);
         match phase {
             Phase::Member if ready == own => None,

@@ -1,4 +1,4 @@
-//! The errors of a call. They say whether the request took effect, and whether to retry.
+//! The errors of a call. They show whether the request took effect, and whether to retry.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use tonic_types::StatusExt as _;
 /// Why a call failed, whether it took effect, and whether to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// Without effect: no node could answer before the deadline. Retry later.
+    /// Without effect: no node could respond before the deadline. Retry later.
     Unavailable(String),
     /// The request may have taken effect, or may still do so. Read the key before a retry.
     Unknown(String),
@@ -17,8 +17,8 @@ pub enum Error {
     Invalid(String),
     /// Without effect: there is no room for the key. Remove keys before a retry.
     Full(String),
-    /// Without effect: the server does not support the request. The text says why.
-    Refused(String),
+    /// Without effect: the server does not support the request. The text gives the reason.
+    Rejected(String),
 }
 
 impl Error {
@@ -29,23 +29,23 @@ impl Error {
             Self::Unknown(_) => "it may have been executed; read the key before a retry",
             Self::Full(_) => "nothing was done; remove keys or nodes first",
             // The text of these errors contains the advice.
-            Self::Invalid(_) | Self::Refused(_) => "",
+            Self::Invalid(_) | Self::Rejected(_) => "",
         }
     }
 
     /// The error of a request that may have been executed. A read can always be repeated.
-    pub(super) fn unanswered(reason: String, reads: bool) -> Self {
-        if reads { Self::Unavailable(reason) } else { Self::Unknown(reason) }
+    pub(super) fn no_response(reason: String, is_read: bool) -> Self {
+        if is_read { Self::Unavailable(reason) } else { Self::Unknown(reason) }
     }
 
     /// The error of an attempt at this address.
-    pub(super) fn of(status: &Status, address: &str, reads: bool) -> Self {
+    pub(super) fn of(status: &Status, address: &str, is_read: bool) -> Self {
         let reason = format!("{address}: {}", reason(status));
         match loss(status) {
             Some(Loss::Unsent) => return Self::Unavailable(reason),
-            Some(Loss::Broken) => return Self::unanswered(reason, reads),
+            Some(Loss::Broken) => return Self::no_response(reason, is_read),
             Some(Loss::Late) => {
-                return Self::unanswered(format!("{address}: no answer in time"), reads);
+                return Self::no_response(format!("{address}: no response in time"), is_read);
             }
             None => (),
         }
@@ -58,7 +58,7 @@ impl Error {
             }
             Code::ResourceExhausted => Self::Full(text()),
             Code::InvalidArgument => Self::Invalid(text()),
-            Code::Unimplemented => Self::Refused(format!(
+            Code::Unimplemented => Self::Rejected(format!(
                 "{address} does not have this service: only Ensemble's nodes have keys, and only \
                  its registry lists nodes; `get_info` at a registry shows their addresses"
             )),
@@ -66,7 +66,7 @@ impl Error {
             | Code::AlreadyExists
             | Code::FailedPrecondition
             | Code::PermissionDenied
-            | Code::Unauthenticated => Self::Refused(text()),
+            | Code::Unauthenticated => Self::Rejected(text()),
             Code::Ok
             | Code::Aborted
             | Code::Cancelled
@@ -74,7 +74,7 @@ impl Error {
             | Code::DeadlineExceeded
             | Code::Internal
             | Code::OutOfRange
-            | Code::Unknown => Self::unanswered(reason, reads),
+            | Code::Unknown => Self::no_response(reason, is_read),
         }
     }
 }
@@ -84,7 +84,7 @@ impl fmt::Display for Error {
         match self {
             Self::Unavailable(text) => write!(f, "not available: {text}"),
             Self::Unknown(text) => write!(f, "the outcome is unknown: {text}"),
-            Self::Invalid(text) | Self::Full(text) | Self::Refused(text) => f.write_str(text),
+            Self::Invalid(text) | Self::Full(text) | Self::Rejected(text) => f.write_str(text),
         }
     }
 }

@@ -17,10 +17,10 @@ use super::types::{NodeState, peer, peers, state};
 /// Timeout of a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A node or a registry. Clones share the connection, which opens with the first call. The next
-/// call reconnects after the connection broke.
+/// The client of a node or a registry. Clones share the connection, which opens with the first
+/// call. The next call reconnects after the connection broke.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct NodeClient {
     connector: Connector,
     address: Arc<str>,
     deadline: Duration,
@@ -28,7 +28,7 @@ pub struct Node {
     pub(super) channel: Arc<OnceCell<Channel>>,
 }
 
-impl Node {
+impl NodeClient {
     /// The process at this `host:port`. Each call takes `deadline` at most.
     ///
     /// # Errors
@@ -58,39 +58,39 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// The error says whether the node may be leaving.
+    /// The error shows whether the node may be leaving.
     pub async fn quit(&self) -> Result<Option<Peer>, Error> {
-        Ok(self.ask(pb::QuitRequest {}).await?.successor.map(peer))
+        Ok(self.send(pb::QuitRequest {}).await?.successor.map(peer))
     }
 
     /// Returns the state of the node.
     ///
     /// # Errors
     ///
-    /// The node does not answer, or is a registry.
+    /// The node does not respond, or is a registry.
     pub async fn state(&self) -> Result<NodeState, Error> {
-        let answer = self.ask(pb::GetStateRequest {}).await?;
-        state(answer).ok_or_else(|| self.malformed_response(true))
+        let response = self.send(pb::GetStateRequest {}).await?;
+        state(response).ok_or_else(|| self.malformed_response(true))
     }
 
     /// Returns all nodes of the registry, in order of registration.
     ///
     /// # Errors
     ///
-    /// The registry does not answer, or is a node.
+    /// The registry does not respond, or is a node.
     pub async fn registered(&self) -> Result<Vec<Peer>, Error> {
-        Ok(peers(self.ask(pb::GetChordInfoRequest {}).await?.nodes))
+        Ok(peers(self.send(pb::GetChordInfoRequest {}).await?.nodes))
     }
 
-    async fn ask<Q: ClientRequest>(&self, request: Q) -> Result<Q::Answer, Error> {
-        self.ask_until(request, Instant::now() + self.deadline).await
+    async fn send<Q: ClientRequest>(&self, request: Q) -> Result<Q::Response, Error> {
+        self.send_until(request, Instant::now() + self.deadline).await
     }
 
-    pub(super) async fn ask_until<Q: ClientRequest>(
+    pub(super) async fn send_until<Q: ClientRequest>(
         &self,
         message: Q,
         deadline: Instant,
-    ) -> Result<Q::Answer, Error> {
+    ) -> Result<Q::Response, Error> {
         let connect = || self.connector.connect(&self.address, CONNECT_TIMEOUT);
         let channel = match timeout_at(deadline, self.channel.get_or_try_init(connect)).await {
             Ok(Ok(channel)) => channel.clone(),
@@ -101,18 +101,18 @@ impl Node {
             }
         };
         let left = deadline.saturating_duration_since(Instant::now());
-        match timeout_at(deadline, Q::ask(request(message, left), channel)).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
+        match timeout_at(deadline, Q::send(request(message, left), channel)).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(Error::of(&status, &self.address, Q::IS_READ)),
             Err(_) => {
-                let reason = format!("{}: no answer in time", self.address);
-                Err(Error::unanswered(reason, Q::IS_READ))
+                let reason = format!("{}: no response in time", self.address);
+                Err(Error::no_response(reason, Q::IS_READ))
             }
         }
     }
 
     /// The response lacks a required field.
-    pub(super) fn malformed_response(&self, reads: bool) -> Error {
-        Error::unanswered(format!("{}: a malformed response", self.address), reads)
+    pub(super) fn malformed_response(&self, is_read: bool) -> Error {
+        Error::no_response(format!("{}: a malformed response", self.address), is_read)
     }
 }

@@ -10,14 +10,14 @@ use tonic::{Request, Response, Status};
 const RESPONSE_LIMIT: usize = 64 << 20;
 
 pub(crate) trait ClientRequest: Clone + Send + 'static {
-    type Answer: Send;
+    type Response: Send;
     /// Whether it changes nothing, so that it is always safe to retry.
     const IS_READ: bool;
 
-    fn ask(
+    fn send(
         request: Request<Self>,
         channel: Channel,
-    ) -> impl Future<Output = Result<Response<Self::Answer>, Status>> + Send;
+    ) -> impl Future<Output = Result<Response<Self::Response>, Status>> + Send;
 }
 
 fn registry(channel: Channel) -> RegistryServiceClient<Channel> {
@@ -30,15 +30,15 @@ fn node(channel: Channel) -> NodeServiceClient<Channel> {
 
 /// One line per request: its service and method, its response, and whether it only reads.
 macro_rules! requests {
-    ($($request:ident: $service:ident.$method:ident -> $answer:ident, reads $reads:literal;)*) => {
+    ($($request:ident: $service:ident.$method:ident -> $response:ident, is_read $is_read:literal;)*) => {
         $(impl ClientRequest for pb::$request {
-            type Answer = pb::$answer;
-            const IS_READ: bool = $reads;
+            type Response = pb::$response;
+            const IS_READ: bool = $is_read;
 
-            async fn ask(
+            async fn send(
                 request: Request<Self>,
                 channel: Channel,
-            ) -> Result<Response<pb::$answer>, Status> {
+            ) -> Result<Response<pb::$response>, Status> {
                 $service(channel).$method(request).await
             }
         })*
@@ -46,12 +46,12 @@ macro_rules! requests {
 }
 
 requests! {
-    GetChordInfoRequest: registry.get_chord_info -> GetChordInfoResponse, reads true;
-    SaveRequest: node.save -> SaveResponse, reads false;
-    RemoveRequest: node.remove -> RemoveResponse, reads false;
-    FindRequest: node.find -> FindResponse, reads true;
-    ListRequest: node.list -> ListResponse, reads true;
-    LocateRequest: node.locate -> LocateResponse, reads true;
-    QuitRequest: node.quit -> QuitResponse, reads false;
-    GetStateRequest: node.get_state -> GetStateResponse, reads true;
+    GetChordInfoRequest: registry.get_chord_info -> GetChordInfoResponse, is_read true;
+    SaveRequest: node.save -> SaveResponse, is_read false;
+    RemoveRequest: node.remove -> RemoveResponse, is_read false;
+    FindRequest: node.find -> FindResponse, is_read true;
+    ListRequest: node.list -> ListResponse, is_read true;
+    LocateRequest: node.locate -> LocateResponse, is_read true;
+    QuitRequest: node.quit -> QuitResponse, is_read false;
+    GetStateRequest: node.get_state -> GetStateResponse, is_read true;
 }

@@ -1,4 +1,4 @@
-//! When a failed attempt is repeated, and what the error says about a request.
+//! When a failed attempt is repeated, and what the error reports about a request.
 
 use std::sync::Mutex;
 
@@ -9,18 +9,18 @@ use tonic::{Request, Response, Status};
 use super::*;
 
 /// Longer than anything here takes, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A request whose next attempts fail in these ways, the last one first. `None` gets no answer.
+/// A request whose next attempts fail in these ways, the last one first. `None` gets no response.
 #[derive(Clone, Default)]
 struct Scripted<const IS_READ: bool>(Arc<Mutex<Vec<Option<Status>>>>);
 
 impl<const IS_READ: bool> ClientRequest for Scripted<IS_READ> {
-    type Answer = ();
+    type Response = ();
     const IS_READ: bool = IS_READ;
 
-    async fn ask(request: Request<Self>, _: Channel) -> Result<Response<()>, Status> {
-        let failure = request.into_inner().0.lock().expect("no holder panics").pop();
+    async fn send(request: Request<Self>, _: Channel) -> Result<Response<()>, Status> {
+        let failure = request.into_inner().0.lock().expect("the mutex is not poisoned").pop();
         match failure {
             None => Ok(Response::new(())),
             Some(Some(status)) => Err(status),
@@ -35,7 +35,7 @@ fn client(deadline: Duration) -> Client {
     let addresses = ["a:1", "b:1", "c:1"].map(str::to_owned);
     let client = Client::new(&connector, &addresses, deadline).expect("addresses");
     for node in client.nodes() {
-        let channel = connector.connect_lazily("http://127.0.0.1:1", PATIENCE).expect("a URL");
+        let channel = connector.connect_lazily("http://127.0.0.1:1", TIMEOUT).expect("a URL");
         node.channel.set(channel).expect("it is not connected yet");
     }
     client
@@ -49,28 +49,28 @@ async fn fail<const IS_READ: bool>(
 ) -> (Result<(), Error>, usize) {
     let request = Scripted::<IS_READ>(Arc::new(Mutex::new(vec![failure; 2])));
     let result = client(deadline).call(request.clone(), Some).await;
-    let left = request.0.lock().expect("no holder panics").len();
+    let left = request.0.lock().expect("the mutex is not poisoned").len();
     (result, left)
 }
 
 #[tokio::test]
 async fn write_is_repeated_only_if_it_had_no_effect() {
-    for status in [Status::unavailable("not ready"), exhausted("busy", PATIENCE)] {
-        assert_eq!(fail::<false>(PATIENCE, Some(status)).await, (Ok(()), 0));
+    for status in [Status::unavailable("not ready"), exhausted("busy", TIMEOUT)] {
+        assert_eq!(fail::<false>(TIMEOUT, Some(status)).await, (Ok(()), 0));
     }
     let broken = || Status::from_error(Box::new(std::io::Error::other("broken")));
     for (status, reason) in [
-        (Status::unknown("no copies"), "a:1: no copies"),
+        (Status::unknown("no replicas"), "a:1: no replicas"),
         (Status::deadline_exceeded("late"), "a:1: late"),
         (broken(), "a:1: broken"),
     ] {
         let unknown = Err(Error::Unknown(reason.into()));
-        assert_eq!(fail::<false>(PATIENCE, Some(status.clone())).await, (unknown, 1));
-        assert_eq!(fail::<true>(PATIENCE, Some(status)).await, (Ok(()), 0), "a read");
+        assert_eq!(fail::<false>(TIMEOUT, Some(status.clone())).await, (unknown, 1));
+        assert_eq!(fail::<true>(TIMEOUT, Some(status)).await, (Ok(()), 0), "a read");
     }
-    let silent = Err(Error::Unknown("a:1: no answer in time".into()));
+    let silent = Err(Error::Unknown("a:1: no response in time".into()));
     assert_eq!(fail::<false>(Duration::from_millis(50), None).await, (silent, 1));
-    assert_eq!(fail::<true>(PATIENCE, None).await, (Ok(()), 0), "a read");
+    assert_eq!(fail::<true>(TIMEOUT, None).await, (Ok(()), 0), "a read");
     const { assert!(!pb::SaveRequest::IS_READ && !pb::RemoveRequest::IS_READ) };
 }
 
@@ -79,16 +79,16 @@ async fn permanent_errors_are_not_retried() {
     for (status, error) in [
         (Status::invalid_argument("no key"), Error::Invalid("no key".into())),
         (Status::resource_exhausted("no room"), Error::Full("no room".into())),
-        (Status::failed_precondition("not now"), Error::Refused("not now".into())),
+        (Status::failed_precondition("not now"), Error::Rejected("not now".into())),
     ] {
-        assert_eq!(fail::<true>(PATIENCE, Some(status)).await, (Err(error), 1));
+        assert_eq!(fail::<true>(TIMEOUT, Some(status)).await, (Err(error), 1));
     }
 }
 
 #[tokio::test]
-async fn client_prefers_the_node_that_answered() {
-    let (client, request) = (client(PATIENCE), Scripted::<false>::default());
-    let next = |status| request.0.lock().expect("no holder panics").push(Some(status));
+async fn client_prefers_the_node_that_responded() {
+    let (client, request) = (client(TIMEOUT), Scripted::<false>::default());
+    let next = |status| request.0.lock().expect("the mutex is not poisoned").push(Some(status));
     for (status, preferred) in [(Status::unavailable(""), 1), (Status::unknown(""), 2)] {
         next(status);
         // After an unknown outcome, the next call begins at another node.
@@ -99,19 +99,19 @@ async fn client_prefers_the_node_that_answered() {
 
 #[tokio::test]
 async fn deadline_includes_all_retries() {
-    let unready = Some(Status::unavailable("not ready"));
-    let request = Scripted::<true>(Arc::new(Mutex::new(vec![unready; 1_000])));
+    let not_ready = Some(Status::unavailable("not ready"));
+    let request = Scripted::<true>(Arc::new(Mutex::new(vec![not_ready; 1_000])));
     let result = client(Duration::from_millis(300)).call(request.clone(), Some).await;
     let Err(Error::Unavailable(reason)) = result else { panic!("{result:?}") };
     assert!(reason.ends_with(":1: not ready"), "{reason}");
-    let attempts = 1_000 - request.0.lock().expect("no holder panics").len();
-    assert!(attempts < 100, "{attempts} attempts without a pause");
+    let attempts = 1_000 - request.0.lock().expect("the mutex is not poisoned").len();
+    assert!(attempts < 100, "{attempts} attempts without a backoff");
 }
 
 #[test]
 fn invalid_addresses_are_rejected() {
     for addresses in [&[][..], &["localhost".to_owned()], &["http://localhost:1".to_owned()]] {
-        let error = Client::new(&Connector::new(None), addresses, PATIENCE).err();
+        let error = Client::new(&Connector::new(None), addresses, TIMEOUT).err();
         assert!(matches!(error, Some(Error::Invalid(_))), "{addresses:?}");
     }
 }

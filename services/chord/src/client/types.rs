@@ -2,38 +2,27 @@
 
 use std::time::Duration;
 
-use chord_protocol::{Hop, Id, Mode, Peer, Reason};
+use chord_protocol::{FingerRun, Hop, Id, Mode, Peer, Reason};
 use proto::ensemble::chord::v1 as pb;
 use serde::Serialize;
 
-use crate::identity::Identity;
+use crate::id_scheme::IdScheme;
 
 /// The result of an operation, and its path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Done<T> {
+pub struct Reply<T> {
     /// The result.
     pub outcome: T,
     /// The id that was looked up.
     pub id: Id,
-    /// The responsible node, which carried it out.
-    pub by: Peer,
+    /// The responsible node, which executed it.
+    pub owner: Peer,
     /// The path of the lookup, from the node that received the request.
     pub path: Vec<Hop>,
 }
 
 /// The target of a lookup: an id, or a key.
-pub type Place = pb::locate_request::Place;
-
-/// A run of fingers that point to the same node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct FingerRun {
-    /// The index of the first, from 0.
-    pub index: u32,
-    /// The length of the run.
-    pub count: u32,
-    /// The node.
-    pub peer: Peer,
-}
+pub type Target = pb::locate_request::Target;
 
 /// A node's own view of its state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -42,8 +31,8 @@ pub struct NodeState {
     pub node: Peer,
     /// m: the number of bits of an id, 1 to 64.
     pub bits: u32,
-    /// How ids are assigned, if the node says so.
-    pub identity: Option<Identity>,
+    /// How ids are assigned, if the node reports it.
+    pub id_scheme: Option<IdScheme>,
     /// The ring's name.
     pub ring: String,
     /// `joining`, `member`, `leaving` or `left`.
@@ -54,20 +43,20 @@ pub struct NodeState {
     pub successors: Vec<Peer>,
     /// For each i from 0 to m − 1 the successor of id + 2^i, as far as the node knows it.
     pub fingers: Vec<FingerRun>,
-    /// Whether it answers requests for its interval.
+    /// Whether it serves its interval.
     pub ready: bool,
     /// Keys for which it is responsible.
     pub keys: u64,
     /// Keys that it replicates for others.
-    pub copies: u64,
+    pub replica_keys: u64,
     /// Bytes of all keys and values, replicas included.
     pub bytes: u64,
     /// The size above which it rejects saves.
     pub bytes_limit: u64,
     /// The number of members by the last count; 0 before the first.
-    pub counted: u64,
-    /// Suspected nodes, which it retries now and then.
-    pub lost: Vec<Peer>,
+    pub member_count: u64,
+    /// Suspected nodes, which it retries periodically.
+    pub suspected: Vec<Peer>,
     /// How many successors each key is copied to.
     pub replicas: u32,
     /// The address of its registry, if it has one.
@@ -93,10 +82,10 @@ pub(crate) fn encode_mode(mode: Option<Mode>) -> i32 {
 }
 
 /// Reads a result. Returns `None` if the response has no path.
-pub(crate) fn done<T>(outcome: T, id: u64, path: Option<pb::Path>) -> Option<Done<T>> {
-    let pb::Path { by, hops } = path?;
+pub(crate) fn reply<T>(outcome: T, id: u64, path: Option<pb::Path>) -> Option<Reply<T>> {
+    let pb::Path { owner, hops } = path?;
     let path = hops.into_iter().filter_map(hop).collect();
-    Some(Done { outcome, id: Id(id), by: peer(by?), path })
+    Some(Reply { outcome, id: Id(id), owner: peer(owner?), path })
 }
 
 fn hop(hop: pb::Hop) -> Option<Hop> {
@@ -108,23 +97,23 @@ fn hop(hop: pb::Hop) -> Option<Hop> {
         pb::Reason::Responsible => Reason::Responsible,
         pb::Reason::Redirected => Reason::Redirected,
     };
-    let took = hop.took_us.map(Duration::from_micros);
-    Some(Hop { peer: peer(hop.peer?), reason, took, answered: hop.answered })
+    let latency = hop.latency_us.map(Duration::from_micros);
+    Some(Hop { peer: peer(hop.peer?), reason, latency, responded: hop.responded })
 }
 
 /// Reads a node's state. Returns `None` if the response lacks the node or the size of the circle.
 pub(crate) fn state(state: pb::GetStateResponse) -> Option<NodeState> {
-    let identity = match state.identity() {
-        pb::Identity::Unspecified => None,
-        pb::Identity::Registry => Some(Identity::Registry),
-        pb::Identity::Sha1 => Some(Identity::Sha1),
+    let id_scheme = match state.id_scheme() {
+        pb::IdScheme::Unspecified => None,
+        pb::IdScheme::Registry => Some(IdScheme::Registry),
+        pb::IdScheme::Sha1 => Some(IdScheme::Sha1),
     };
     let finger =
         |it: pb::Finger| Some(FingerRun { index: it.index, count: it.count, peer: peer(it.peer?) });
     Some(NodeState {
         node: peer(state.node?),
         bits: Some(state.bits).filter(|bits| (1..=64).contains(bits))?,
-        identity,
+        id_scheme,
         ring: state.ring,
         phase: state.phase,
         predecessor: state.predecessor.map(peer),
@@ -132,11 +121,11 @@ pub(crate) fn state(state: pb::GetStateResponse) -> Option<NodeState> {
         fingers: state.fingers.into_iter().filter_map(finger).collect(),
         ready: state.ready,
         keys: state.keys,
-        copies: state.copies,
+        replica_keys: state.replica_keys,
         bytes: state.bytes,
         bytes_limit: state.bytes_limit,
-        counted: state.counted,
-        lost: peers(state.lost),
+        member_count: state.member_count,
+        suspected: peers(state.suspected),
         replicas: state.replicas,
         registry: Some(state.registry).filter(|address| !address.is_empty()),
         registered: state.registered,

@@ -6,37 +6,37 @@ use std::f64::consts::TAU;
 
 use command::{Colour, paint};
 
-/// The fewest columns of a drawing.
-pub(super) const NARROWEST: usize = 60;
-/// The most columns, because a larger circle is no easier to read.
-pub(super) const WIDEST: usize = 200;
-/// The most nodes of a drawing.
+/// The minimum number of columns of a drawing.
+pub(super) const MIN_COLUMNS: usize = 60;
+/// The maximum number of columns, because a larger circle is no easier to read.
+pub(super) const MAX_COLUMNS: usize = 200;
+/// The maximum number of nodes of a drawing.
 pub(super) const MARKS_LIMIT: usize = 60;
 /// The largest circle's radius, in rows.
-const LARGEST: usize = 24;
+const MAX_RADIUS: usize = 24;
 
 /// One node.
 #[derive(Clone, Debug)]
 pub(super) struct Mark {
     /// Where on the circle it is, from 0 to less than 1.
-    pub(super) place: f64,
+    pub(super) position: f64,
     pub(super) label: String,
     pub(super) colour: Colour,
-    /// Whether the node answers.
+    /// Whether the node responds.
     pub(super) solid: bool,
 }
 
-/// Draws a circle with these marks, in the order of their places, and these lines in its middle.
+/// Draws a circle with these marks, in the order of their positions, and these lines in its middle.
 /// Returns `None` if it does not fit.
 pub(super) fn draw(marks: &[Mark], columns: usize, middle: &[String]) -> Option<String> {
-    if columns < NARROWEST || marks.len() > MARKS_LIMIT {
+    if columns < MIN_COLUMNS || marks.len() > MARKS_LIMIT {
         return None;
     }
-    let columns = columns.min(WIDEST);
+    let columns = columns.min(MAX_COLUMNS);
     let longest = marks.iter().map(|mark| mark.label.chars().count()).max().unwrap_or(0);
     let largest = (columns - 1).checked_sub(2 * (longest + 2))? / 4;
     let wanted = (4 + marks.len() / 3).max(6);
-    let radii = wanted.min(largest)..=largest.min(LARGEST).max(wanted.min(largest));
+    let radii = wanted.min(largest)..=largest.min(MAX_RADIUS).max(wanted.min(largest));
     let layout = |radius| Layout::of(marks, radius, columns);
     // The smallest circle in which every label has room.
     let drawn = radii.clone().map(layout).find(|layout| layout.hidden == 0);
@@ -76,7 +76,7 @@ impl Layout {
         // The marks of each row, from left to right, to the left of the middle and to the right.
         let mut sides: Vec<[Vec<(usize, &Mark)>; 2]> = vec![Default::default(); canvas.rows.len()];
         for mark in marks {
-            let (column, row) = cell(mark.place, radius, centre);
+            let (column, row) = cell(mark.position, radius, centre);
             let character = match (canvas.rows[row][column].0, mark.solid) {
                 ('·', true) => '●',
                 ('·', false) => '○',
@@ -99,9 +99,9 @@ impl Layout {
     }
 }
 
-/// Column and row of a place of the circle.
-fn cell(place: f64, radius: usize, centre: usize) -> (usize, usize) {
-    let (sine, cosine) = (TAU * place).sin_cos();
+/// Column and row of a position on the circle.
+fn cell(position: f64, radius: usize, centre: usize) -> (usize, usize) {
+    let (sine, cosine) = (TAU * position).sin_cos();
     let column = centre as f64 + (2.0 * radius as f64 * sine).round();
     let row = radius as f64 - (radius as f64 * cosine).round();
     (column as usize, row as usize)
@@ -196,7 +196,7 @@ mod tests {
 
     fn marks(ids: &[u64], of: u64) -> Vec<Mark> {
         let mark = |id: &u64| Mark {
-            place: *id as f64 / of as f64,
+            position: *id as f64 / of as f64,
             label: id.to_string(),
             colour: Colour::Green,
             solid: true,
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_documents_ring_is_drawn_to_scale() {
+    fn ring_of_six_is_drawn_to_scale() {
         let marks = marks(&[2, 16, 24, 25, 26, 31], 32);
         let middle = ["ensemble".to_owned(), "m = 5".to_owned()];
         let text = strip(&draw(&marks, 80, &middle).expect("it fits"));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_in_one_place_share_a_mark_and_have_their_labels() {
+    fn nodes_at_one_position_share_a_mark_and_have_their_labels() {
         let text = drawn(&marks(&[500, 501, 502], 1000), 60);
         assert!(text.contains('◉'), "{text}");
         assert!(

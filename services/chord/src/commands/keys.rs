@@ -5,10 +5,10 @@ use command::bytes::{put, shown};
 use command::{Cell, Colour, Failure, File, Table};
 use serde_json::{Map, Value, json};
 
-use super::{Ring, explained, met};
-use crate::client::{Done, Place};
+use super::{Context, explain, require};
+use crate::client::{Reply, Target};
 
-/// The most keys that a node sends at once.
+/// The maximum number of keys that a node sends at once.
 const PAGE: u32 = 512;
 
 /// Save a key; exit with 3 if it exists, unless --overwrite is given
@@ -30,7 +30,7 @@ pub(super) struct Save {
     /// Replace the value of a key that exists
     #[arg(long)]
     overwrite: bool,
-    /// Also show the nodes that the lookup asked
+    /// Also show the path of the lookup
     #[arg(long)]
     path: bool,
 }
@@ -44,7 +44,7 @@ pub(super) struct Save {
 pub(super) struct Find {
     /// The key
     key: String,
-    /// Also show the nodes that the lookup asked
+    /// Also show the path of the lookup
     #[arg(long)]
     pub(super) path: bool,
 }
@@ -57,7 +57,7 @@ pub(super) struct Find {
 pub(super) struct Remove {
     /// The key
     key: String,
-    /// Also show the nodes that the lookup asked
+    /// Also show the path of the lookup
     #[arg(long)]
     path: bool,
 }
@@ -74,14 +74,14 @@ pub(super) struct Locate {
     /// The key, instead of an id
     #[arg(long, conflicts_with = "id")]
     pub(super) key: Option<String>,
-    /// Also show the nodes that the lookup asked
+    /// Also show the path of the lookup
     #[arg(long)]
     path: bool,
 }
 
 /// List the keys, one per line
 ///
-/// Asks one node after another, so the keys are sorted by id. A key that is saved or removed
+/// Queries one node after another, so the keys are sorted by id. A key that is saved or removed
 /// meanwhile may be listed or not.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -92,43 +92,43 @@ pub(super) struct List {
     /// Only keys that begin with this
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
-    /// The most keys [default: all]
+    /// The maximum number of keys [default: all]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
 }
 
 impl Save {
-    pub(super) async fn run(&self, ring: &Ring<'_>) -> Result<(), Failure> {
-        let key = ring.session.bytes(&self.key)?;
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let key = context.session.bytes(&self.key)?;
         let value = match &self.file {
-            Some(file) => ring.session.read(file).await?,
+            Some(file) => context.session.read(file).await?,
             None if self.text == ["-"] => {
-                ring.session.read(&File::<false>::from(std::ffi::OsString::from("-"))).await?
+                context.session.read(&File::<false>::from(std::ffi::OsString::from("-"))).await?
             }
-            None => ring.session.bytes(&self.text.join(" "))?,
+            None => context.session.bytes(&self.text.join(" "))?,
         };
         if value.len() > VALUE_LIMIT {
             return Err(Failure::new("the value has more than 1 MiB, which is the limit"));
         }
-        let saved = ring.client.save(&key, &value, self.overwrite, mode(self.path)).await;
-        let saved = saved.map_err(explained(&format!("save {}", self.key)))?;
-        let (name, node) = (shown(&key), saved.by.id);
+        let saved = context.client.save(&key, &value, self.overwrite, mode(self.path)).await;
+        let saved = saved.map_err(explain(&format!("save {}", self.key)))?;
+        let (name, node) = (shown(&key), saved.owner.id);
         let text = match saved.outcome {
             true => format!("True, {name} is saved in node {node}"),
             false => format!("False, {name} is already exist in node {node}"),
         };
         let text = text + &path(&saved, self.path);
-        ring.session.answer(text, object(Some(saved.outcome), Some(&key), &saved)).await;
-        met(saved.outcome)
+        context.session.answer(text, object(Some(saved.outcome), Some(&key), &saved)).await;
+        require(saved.outcome)
     }
 }
 
 impl Find {
-    pub(super) async fn run(&self, ring: &Ring<'_>) -> Result<(), Failure> {
-        let key = ring.session.bytes(&self.key)?;
-        let found = ring.client.find(&key, mode(self.path)).await;
-        let found = found.map_err(explained(&format!("find {}", self.key)))?;
-        let (name, node) = (shown(&key), found.by.id);
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let key = context.session.bytes(&self.key)?;
+        let found = context.client.find(&key, mode(self.path)).await;
+        let found = found.map_err(explain(&format!("find {}", self.key)))?;
+        let (name, node) = (shown(&key), found.owner.id);
         let mut json = object(Some(found.outcome.is_some()), Some(&key), &found);
         let text = match &found.outcome {
             Some(value) => {
@@ -140,61 +140,61 @@ impl Find {
         let text = text + &path(&found, self.path);
         let is_found = found.outcome.is_some();
         match self.path {
-            true => ring.session.answer(text, json).await,
-            false => ring.session.value(found.outcome.unwrap_or_default(), text, json).await,
+            true => context.session.answer(text, json).await,
+            false => context.session.value(found.outcome.unwrap_or_default(), text, json).await,
         }
-        met(is_found)
+        require(is_found)
     }
 }
 
 impl Remove {
-    pub(super) async fn run(&self, ring: &Ring<'_>) -> Result<(), Failure> {
-        let key = ring.session.bytes(&self.key)?;
-        let removed = ring.client.remove(&key, mode(self.path)).await;
-        let removed = removed.map_err(explained(&format!("remove {}", self.key)))?;
-        let (name, node) = (shown(&key), removed.by.id);
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let key = context.session.bytes(&self.key)?;
+        let removed = context.client.remove(&key, mode(self.path)).await;
+        let removed = removed.map_err(explain(&format!("remove {}", self.key)))?;
+        let (name, node) = (shown(&key), removed.owner.id);
         let text = match removed.outcome {
             true => format!("True, {name} is removed from node {node}"),
             false => format!("False, {name} does not exist in node {node}"),
         };
         let text = text + &path(&removed, self.path);
-        ring.session.answer(text, object(Some(removed.outcome), Some(&key), &removed)).await;
-        met(removed.outcome)
+        context.session.answer(text, object(Some(removed.outcome), Some(&key), &removed)).await;
+        require(removed.outcome)
     }
 }
 
 impl Locate {
-    pub(super) async fn run(&self, ring: &Ring<'_>) -> Result<(), Failure> {
-        let key = self.key.as_deref().map(|key| ring.session.bytes(key)).transpose()?;
-        let place = match &key {
-            Some(key) => Place::Key(key.clone().into()),
-            None => Place::Id(self.id.unwrap_or_default()),
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let key = self.key.as_deref().map(|key| context.session.bytes(key)).transpose()?;
+        let target = match &key {
+            Some(key) => Target::Key(key.clone().into()),
+            None => Target::Id(self.id.unwrap_or_default()),
         };
-        let located = ring.client.locate(place, mode(self.path)).await;
+        let located = context.client.locate(target, mode(self.path)).await;
         let subject = self.key.clone().unwrap_or_else(|| self.id.unwrap_or_default().to_string());
-        let located = located.map_err(explained(&format!("locate {subject}")))?;
+        let located = located.map_err(explain(&format!("locate {subject}")))?;
         let name = key.as_ref().map(|key| format!(", key {}", shown(key))).unwrap_or_default();
-        let (node, id) = (&located.by, located.id);
+        let (node, id) = (&located.owner, located.id);
         let text = format!("Node {} at {} is responsible for {id}{name}", node.id, node.address);
         let text = text + &path(&located, self.path);
-        ring.session.answer(text, object(None, key.as_deref(), &located)).await;
+        context.session.answer(text, object(None, key.as_deref(), &located)).await;
         Ok(())
     }
 }
 
 impl List {
-    pub(super) async fn run(&self, ring: &Ring<'_>) -> Result<(), Failure> {
-        let prefix = ring.session.bytes(&self.prefix)?;
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let prefix = context.session.bytes(&self.prefix)?;
         let mut left = self.limit.unwrap_or(u64::MAX);
         let mut after = None;
         loop {
             let limit = u32::try_from(left).map_or(PAGE, |left| left.min(PAGE));
-            let page = ring.client.list(&prefix, after, limit).await.map_err(explained("list"))?;
+            let page = context.client.list(&prefix, after, limit).await.map_err(explain("list"))?;
             for (id, key) in &page.keys {
                 let mut json = Map::new();
                 put(&mut json, "key", key);
                 json.insert("id".into(), id.0.into());
-                ring.session.answer(shown(key), json).await;
+                context.session.answer(shown(key), json).await;
             }
             left = left.saturating_sub(page.keys.len() as u64);
             after = page.next;
@@ -202,7 +202,7 @@ impl List {
                 return Ok(());
             }
             if left == 0 {
-                ring.session.progress("there may be more keys; raise --limit to see them").await;
+                context.session.progress("there may be more keys; raise --limit to see them").await;
                 return Ok(());
             }
         }
@@ -214,9 +214,9 @@ fn mode(path: bool) -> Option<Mode> {
     path.then_some(Mode::Iterative)
 }
 
-/// The result of an operation as JSON: whether it was done, the key, its place, the responsible
-/// node, and the path of the lookup.
-fn object<T>(done: Option<bool>, key: Option<&[u8]>, result: &Done<T>) -> Map<String, Value> {
+/// The result of an operation as JSON: whether it was done, the key, its id, the responsible node,
+/// and the path of the lookup.
+fn object<T>(done: Option<bool>, key: Option<&[u8]>, result: &Reply<T>) -> Map<String, Value> {
     let mut object = Map::new();
     if let Some(done) = done {
         object.insert("done".into(), done.into());
@@ -225,7 +225,7 @@ fn object<T>(done: Option<bool>, key: Option<&[u8]>, result: &Done<T>) -> Map<St
         put(&mut object, "key", key);
     }
     object.insert("id".into(), result.id.0.into());
-    object.insert("node".into(), json!(result.by));
+    object.insert("node".into(), json!(result.owner));
     object.insert("path".into(), result.path.iter().map(hop).collect());
     object
 }
@@ -235,34 +235,34 @@ fn hop(hop: &Hop) -> Value {
         "id": hop.peer.id,
         "address": hop.peer.address,
         "reason": reason(hop.reason),
-        "answered": hop.answered,
-        "took_us": hop.took.map(|took| took.as_micros() as u64),
+        "responded": hop.responded,
+        "latency_us": hop.latency.map(|latency| latency.as_micros() as u64),
     })
 }
 
-/// Why a lookup asked a node. Fingers and successors count from 1, as in the paper.
+/// Why a lookup visited a node. Fingers and successors count from 1, as in the paper.
 fn reason(reason: Reason) -> String {
     match reason {
-        Reason::Entry => "asked first".into(),
+        Reason::Entry => "entry node".into(),
         Reason::Finger(index) => format!("finger {} of the previous node", u64::from(index) + 1),
         Reason::Successor(index) => {
             format!("successor {} of the previous node", u64::from(index) + 1)
         }
         Reason::Responsible => "responsible".into(),
-        Reason::Redirected => "replaced the previous node".into(),
+        Reason::Redirected => "redirected by the previous node".into(),
     }
 }
 
 /// The path of a lookup as a table, if the user wants it.
-fn path<T>(result: &Done<T>, is_wanted: bool) -> String {
+fn path<T>(result: &Reply<T>, is_wanted: bool) -> String {
     if !is_wanted {
         return String::new();
     }
     let mut table = Table::new(["HOP", "NODE", "ADDRESS", "REASON", "TIME"]);
     for (number, hop) in (1..).zip(&result.path) {
-        let time = match hop.took {
-            _ if !hop.answered => Cell::painted("no answer", Colour::Red),
-            Some(took) => format!("{:.1} ms", took.as_secs_f64() * 1e3).into(),
+        let time = match hop.latency {
+            _ if !hop.responded => Cell::painted("no response", Colour::Red),
+            Some(latency) => format!("{:.1} ms", latency.as_secs_f64() * 1e3).into(),
             None => "-".into(),
         };
         let (id, address) = (hop.peer.id, &hop.peer.address);

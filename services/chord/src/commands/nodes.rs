@@ -1,16 +1,17 @@
-//! `ensemble chord info`, `fingers` and `quit`, and `get_info` of the original client.
+//! `ensemble chord info`, `fingers` and `quit`, and `get_info` of the legacy client (see
+//! `docs/origin.md`).
 
-use chord_protocol::{Circle, Peer};
+use chord_protocol::{IdSpace, Peer};
 use command::{Failure, Table};
 use serde_json::json;
 
-use super::survey::Survey;
-use super::{Ring, explained};
+use super::snapshot::RingSnapshot;
+use super::{Context, explain};
 use crate::client::Error;
 
 /// List the registered nodes, in order of registration
 ///
-/// If no registry answers, lists the nodes that answer, by id.
+/// If no registry responds, lists the nodes that respond, by id.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord info
@@ -42,42 +43,42 @@ pub(super) struct Quit {
 }
 
 impl Info {
-    pub(super) async fn run(&self, ring: &Ring<'_>) -> Result<(), Failure> {
-        if let Some(registry) = ring.registry()?
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        if let Some(registry) = context.registry()?
             && let Ok(nodes) = registry.registered().await
         {
-            return list(&nodes, ring).await;
+            return list(&nodes, context).await;
         }
         // Nodes know where their registry is.
-        let survey = Survey::take(ring).await?;
-        if let Some((_, Ok(nodes))) = &survey.registry {
-            return list(nodes, ring).await;
+        let snapshot = RingSnapshot::take(context).await?;
+        if let Some((_, Ok(nodes))) = &snapshot.registry {
+            return list(nodes, context).await;
         }
-        ring.session.progress("the registry does not answer; these nodes do").await;
-        let nodes: Vec<Peer> = survey.states().map(|(_, state)| state.node.clone()).collect();
-        list(&nodes, ring).await
+        context.session.progress("the registry does not respond; these nodes do").await;
+        let nodes: Vec<Peer> = snapshot.states().map(|(_, state)| state.node.clone()).collect();
+        list(&nodes, context).await
     }
 }
 
-async fn list(nodes: &[Peer], ring: &Ring<'_>) -> Result<(), Failure> {
+async fn list(nodes: &[Peer], context: &Context<'_>) -> Result<(), Failure> {
     for node in nodes {
-        ring.session.answer(line(node), node).await;
+        context.session.answer(line(node), node).await;
     }
     Ok(())
 }
 
-/// A node as the original client prints it.
+/// A node as the legacy client prints it.
 fn line(Peer { id, address }: &Peer) -> String {
     format!("{id}: {address}")
 }
 
 impl Fingers {
-    pub(super) async fn run(&self, ring: &Ring<'_>) -> Result<(), Failure> {
-        let state = ring.node(&self.node).await?.state().await;
-        let state = state.map_err(explained(&format!("fingers {}", self.node)))?;
-        let circle = Circle::new(state.bits);
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let state = context.node(&self.node).await?.state().await;
+        let state = state.map_err(explain(&format!("fingers {}", self.node)))?;
+        let id_space = IdSpace::new(state.bits);
         let begin = |index: u32| match index {
-            index if index < state.bits => circle.finger(state.node.id, index),
+            index if index < state.bits => id_space.finger_start(state.node.id, index),
             _ => state.node.id,
         };
         let mut table = Table::new(["FINGER", "IDS", "NODE", "ADDRESS"]);
@@ -90,43 +91,43 @@ impl Fingers {
             let ids = format!("[{}, {})", begin(run.index), begin(end));
             table.row([fingers.into(), ids.into(), run.peer.id.into(), (&run.peer.address).into()]);
         }
-        ring.session.answer(table, &state.fingers).await;
+        context.session.answer(table, &state.fingers).await;
         Ok(())
     }
 }
 
 impl Quit {
-    pub(super) async fn run(&self, ring: &Ring<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
         let name = &self.node;
-        let successor = ring.node(name).await?.quit().await;
-        let successor = successor.map_err(explained(&format!("quit {name}")))?;
+        let successor = context.node(name).await?.quit().await;
+        let successor = successor.map_err(explain(&format!("quit {name}")))?;
         let text = match &successor {
             Some(peer) => format!("{name} has left; node {} has its keys", peer.id),
             None => format!("{name} has left; it was the last node, so its keys are lost"),
         };
-        ring.session.answer(text, json!({ "left": name, "successor": successor })).await;
+        context.session.answer(text, json!({ "left": name, "successor": successor })).await;
         Ok(())
     }
 }
 
-/// Answers as the original client does for the registry or node that it is connected to.
-pub(super) async fn get_info(ring: &Ring<'_>) -> Result<(), Failure> {
+/// Prints the same as the legacy client for the registry or node that it is connected to.
+pub(super) async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
     // It describes one process, so further addresses would be ignored.
-    ring.session.endpoint()?;
-    let Some(registry) = ring.registry()? else {
+    context.session.endpoint()?;
+    let Some(registry) = context.registry()? else {
         return Err(Failure::new("no registry is known").remedy("connect HOST:PORT"));
     };
     match registry.registered().await {
-        Ok(nodes) => return list(&nodes, ring).await,
+        Ok(nodes) => return list(&nodes, context).await,
         // It is a node.
-        Err(Error::Refused(_)) => (),
-        Err(error) => return Err(explained("get_info")(error)),
+        Err(Error::Rejected(_)) => (),
+        Err(error) => return Err(explain("get_info")(error)),
     }
-    let state = registry.state().await.map_err(explained("get_info"))?;
+    let state = registry.state().await.map_err(explain("get_info"))?;
     let predecessor = state.predecessor.as_ref().map_or_else(|| "unknown".to_owned(), line);
     let (node, predecessor) = (line(&state.node), format!("predecessor {predecessor}"));
     let mut lines = vec![format!("node {node}"), predecessor, "finger table:".to_owned()];
     lines.extend(state.fingers.iter().map(|run| line(&run.peer)));
-    ring.session.answer(lines.join("\n"), &state).await;
+    context.session.answer(lines.join("\n"), &state).await;
     Ok(())
 }

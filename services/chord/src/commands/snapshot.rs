@@ -1,5 +1,5 @@
-//! Finds all nodes of the ring: asks the known ones, then those that they name, until no node names
-//! another one.
+//! Collects the state of all nodes: queries the known ones, then those that they name, until no new
+//! node appears.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -8,78 +8,79 @@ use chord_protocol::{Id, Peer};
 use command::Failure;
 use tokio::task::JoinSet;
 
-use super::{Ring, explained};
+use super::{Context, explain};
 use crate::client::{Error, NodeState};
 
 /// How long a node may take to show its state, without `--timeout`.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// The most nodes that are asked at once.
+const STATE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of nodes that are queried at once.
 const CONCURRENCY: usize = 32;
-/// The most addresses that are asked.
+/// The maximum number of addresses that are queried.
 const NODES_LIMIT: usize = 4096;
 
 /// The state of the ring, as its registry and its nodes report it.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct RingSnapshot {
     /// The address of its registry, and the registered nodes.
     pub(super) registry: Option<(String, Result<Vec<Peer>, Error>)>,
     /// By id; nodes whose id is unknown come last.
-    pub(super) nodes: Vec<Surveyed>,
+    pub(super) nodes: Vec<NodeReport>,
 }
 
-/// A node that was asked for its state.
+/// The state of one node, or why it is unavailable.
 #[derive(Debug)]
-pub(super) struct Surveyed {
-    /// Where it was asked. A node in a container may know itself by another address.
+pub(super) struct NodeReport {
+    /// The address at which it was queried. A node in a container may know itself by another
+    /// address.
     pub(super) address: String,
     /// The node as others know it.
     pub(super) peer: Option<Peer>,
     pub(super) state: Result<NodeState, Error>,
 }
 
-impl Surveyed {
+impl NodeReport {
     pub(super) fn id(&self) -> Option<Id> {
         let own = self.state.as_ref().ok().map(|state| state.node.id);
         own.or_else(|| self.peer.as_ref().map(|peer| peer.id))
     }
 }
 
-impl Survey {
-    /// Asks all nodes.
+impl RingSnapshot {
+    /// Queries all nodes.
     ///
     /// # Errors
     ///
-    /// No node answers.
-    pub(super) async fn take(ring: &Ring<'_>) -> Result<Self, Failure> {
+    /// No node responds.
+    pub(super) async fn take(context: &Context<'_>) -> Result<Self, Failure> {
         let mut crawl = Crawl::default();
-        for node in ring.client.nodes() {
+        for node in context.client.nodes() {
             crawl.add(None, node.address());
         }
-        crawl.run(ring).await;
+        crawl.run(context).await;
         let mut states = crawl.nodes.iter().filter_map(|it| it.state.as_ref().ok());
-        let named = states.find_map(|state| ring.node_at(state.registry.as_ref()?).ok());
+        let named = states.find_map(|state| context.node_at(state.registry.as_ref()?).ok());
         let mut registry = None;
-        if let Some(found) = ring.registry.clone().or(named) {
-            let registered = found.clone().with_deadline(deadline(ring)).registered().await;
+        if let Some(found) = context.registry.clone().or(named) {
+            let registered = found.clone().with_deadline(deadline(context)).registered().await;
             for peer in registered.iter().flatten() {
                 crawl.add(Some(peer), &peer.address);
             }
             registry = Some((found.address().to_owned(), registered));
-            crawl.run(ring).await;
+            crawl.run(context).await;
         }
-        let Crawl { mut nodes, answered, .. } = crawl;
-        if answered.is_empty() {
+        let Crawl { mut nodes, responded, .. } = crawl;
+        if responded.is_empty() {
             let error = nodes.into_iter().find_map(|it| it.state.err());
             let none = || Failure::new("no node is known").unreachable();
-            return Err(error.map_or_else(none, explained("no node answers")));
+            return Err(error.map_or_else(none, explain("no node responds")));
         }
-        // A silent address matters only if other nodes expect one there that has not answered
+        // A silent address matters only if other nodes expect one there that has not responded
         // anywhere else, such as at a published port.
         nodes.retain(|it| {
-            it.state.is_ok() || it.peer.as_ref().is_some_and(|peer| !answered.contains(peer))
+            it.state.is_ok() || it.peer.as_ref().is_some_and(|peer| !responded.contains(peer))
         });
         nodes.sort_by_key(|it| (it.id().is_none(), it.id(), it.state.is_err()));
-        // A node may answer at two addresses.
+        // A node may respond at two addresses.
         nodes.dedup_by(|later, it| match (&later.state, &it.state) {
             (Ok(later), Ok(state)) => later.node == state.node,
             (Ok(_) | Err(_), _) => false,
@@ -87,21 +88,21 @@ impl Survey {
         Ok(Self { registry, nodes })
     }
 
-    /// The nodes that answered: where they were asked, and their state.
+    /// The nodes that responded: where they were queried, and their state.
     pub(super) fn states(&self) -> impl Iterator<Item = (&str, &NodeState)> {
         self.nodes.iter().filter_map(|it| Some((it.address.as_str(), it.state.as_ref().ok()?)))
     }
 }
 
-/// A survey in progress.
+/// A snapshot that is being collected.
 #[derive(Default)]
 struct Crawl {
     waiting: VecDeque<(Option<Peer>, String)>,
-    /// The addresses that were asked or are waiting.
+    /// The addresses that were queried or are waiting.
     known: BTreeSet<String>,
-    /// The nodes that answered, perhaps at another address than their own.
-    answered: BTreeSet<Peer>,
-    nodes: Vec<Surveyed>,
+    /// The nodes that responded, perhaps at another address than their own.
+    responded: BTreeSet<Peer>,
+    nodes: Vec<NodeReport>,
 }
 
 impl Crawl {
@@ -115,30 +116,31 @@ impl Crawl {
         }
     }
 
-    /// Asks until no address is left.
-    async fn run(&mut self, ring: &Ring<'_>) {
-        let mut asking = JoinSet::new();
+    /// Queries nodes until no address is left.
+    async fn run(&mut self, context: &Context<'_>) {
+        let mut requests = JoinSet::new();
         loop {
-            while asking.len() < CONCURRENCY {
+            while requests.len() < CONCURRENCY {
                 let Some((peer, address)) = self.waiting.pop_front() else { break };
-                if peer.as_ref().is_some_and(|peer| self.answered.contains(peer)) {
+                if peer.as_ref().is_some_and(|peer| self.responded.contains(peer)) {
                     continue;
                 }
-                let (node, deadline) = (ring.node_at(&address), deadline(ring));
-                asking.spawn(async move {
+                let (node, deadline) = (context.node_at(&address), deadline(context));
+                requests.spawn(async move {
                     let state = match node {
                         Ok(node) => node.with_deadline(deadline).state().await,
                         Err(error) => Err(error),
                     };
-                    Surveyed { address, peer, state }
+                    NodeReport { address, peer, state }
                 });
             }
-            let Some(node) = asking.join_next().await else { return };
-            let node = node.expect("asking does not panic");
+            let Some(node) = requests.join_next().await else { return };
+            let node = node.expect("a request does not panic");
             if let Ok(state) = &node.state {
-                self.answered.insert(state.node.clone());
+                self.responded.insert(state.node.clone());
                 let fingers = state.fingers.iter().map(|run| &run.peer);
-                let others = state.successors.iter().chain(&state.predecessor).chain(&state.lost);
+                let others =
+                    state.successors.iter().chain(&state.predecessor).chain(&state.suspected);
                 others.chain(fingers).for_each(|peer| self.add(Some(peer), &peer.address));
             }
             self.nodes.push(node);
@@ -146,6 +148,6 @@ impl Crawl {
     }
 }
 
-fn deadline(ring: &Ring<'_>) -> Duration {
-    ring.session.timeout().unwrap_or(ring.session.deadline().min(PATIENCE))
+fn deadline(context: &Context<'_>) -> Duration {
+    context.session.timeout().unwrap_or(context.session.deadline().min(STATE_TIMEOUT))
 }

@@ -1,16 +1,16 @@
 //! Draws the same ids as Python's `random.randint(0, 2**m - 1)` after `random.seed(0)`.
 
-use chord_protocol::{Circle, Id};
+use chord_protocol::{Id, IdSpace};
 use rand_mt::Mt;
 
 pub(super) struct PythonRandom {
-    circle: Circle,
+    id_space: IdSpace,
     generator: Mt,
 }
 
 impl PythonRandom {
-    pub(super) fn new(circle: Circle) -> Self {
-        Self { circle, generator: Mt::new_with_key([0]) }
+    pub(super) fn new(id_space: IdSpace) -> Self {
+        Self { id_space, generator: Mt::new_with_key([0]) }
     }
 
     /// The next id, which may be taken.
@@ -18,8 +18,8 @@ impl PythonRandom {
         loop {
             // `randint` draws one bit more than an id has, and repeats while the number is too
             // large.
-            let drawn = self.bits(self.circle.bits() + 1);
-            if drawn <= u128::from(self.circle.last().0) {
+            let drawn = self.bits(self.id_space.bits() + 1);
+            if drawn <= u128::from(self.id_space.last().0) {
                 return Id(drawn as u64);
             }
         }
@@ -44,8 +44,8 @@ mod tests {
     #[test]
     fn ids_match_python() {
         let drawn = |bits, count| {
-            let mut draw = PythonRandom::new(Circle::new(bits));
-            (0..count).map(|_| draw.next().0).collect::<Vec<_>>()
+            let mut random = PythonRandom::new(IdSpace::new(bits));
+            (0..count).map(|_| random.next().0).collect::<Vec<_>>()
         };
         assert_eq!(drawn(1, 4), [1, 1, 0, 1]);
         assert_eq!(drawn(5, 6), [24, 26, 2, 16, 31, 25]);

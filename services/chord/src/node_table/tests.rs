@@ -4,10 +4,10 @@ use super::*;
 
 const LEASE: Duration = Duration::from_secs(15);
 const START: Duration = Duration::ZERO;
-const NOBODY: [u64; 0] = [];
+const NO_NODES: [u64; 0] = [];
 
-fn directory(bits: u32) -> Directory {
-    Directory::new(Circle::new(bits), LEASE)
+fn table(bits: u32) -> NodeTable {
+    NodeTable::new(IdSpace::new(bits), LEASE)
 }
 
 fn address(number: u64) -> String {
@@ -15,12 +15,12 @@ fn address(number: u64) -> String {
 }
 
 /// Registers processes 1 to `count`, each with its own incarnation.
-fn filled(bits: u32, count: u64) -> Directory {
-    let mut directory = directory(bits);
+fn filled(bits: u32, count: u64) -> NodeTable {
+    let mut table = table(bits);
     for number in 1..=count {
-        directory.register(&address(number), None, number, START).unwrap();
+        table.register(&address(number), None, number, START).unwrap();
     }
-    directory
+    table
 }
 
 fn ids(peers: impl IntoIterator<Item = Peer>) -> Vec<u64> {
@@ -28,18 +28,18 @@ fn ids(peers: impl IntoIterator<Item = Peer>) -> Vec<u64> {
 }
 
 #[test]
-fn ids_and_order_match_the_document() {
-    let directory = filled(5, 6);
-    assert_eq!(ids(directory.nodes()), [24, 26, 2, 16, 31, 25]);
-    let places = directory.nodes().into_iter().map(|peer| peer.address.to_string());
-    assert!(places.eq((1..=6).map(address)));
+fn ids_and_order_match_the_course_document() {
+    let table = filled(5, 6);
+    assert_eq!(ids(table.nodes()), [24, 26, 2, 16, 31, 25]);
+    let addresses = table.nodes().into_iter().map(|peer| peer.address.to_string());
+    assert!(addresses.eq((1..=6).map(address)));
 }
 
 #[test]
 fn fingers_are_distinct_successors_of_powers_of_two() {
-    let directory = filled(5, 6);
+    let table = filled(5, 6);
     let neighbours = |id| {
-        let (predecessor, fingers) = directory.neighbours(Id(id)).unwrap();
+        let (predecessor, fingers) = table.neighbours(Id(id)).unwrap();
         (predecessor.id.0, ids(fingers))
     };
     // 24 + 1, 2, 4, 8, 16 are 25, 26, 28, 0 and 8.
@@ -48,11 +48,11 @@ fn fingers_are_distinct_successors_of_powers_of_two() {
     assert_eq!(neighbours(2), (31, vec![16, 24]));
     // 31 + 1, 2, 4, 8, 16 are 0, 1, 3, 7 and 15.
     assert_eq!(neighbours(31), (26, vec![2, 16]));
-    assert_eq!(directory.neighbours(Id(3)), None);
+    assert_eq!(table.neighbours(Id(3)), None);
     let alone = filled(5, 1);
     let (predecessor, fingers) = alone.neighbours(Id(24)).unwrap();
     assert_eq!((predecessor.id, ids(fingers)), (Id(24), vec![24]));
-    assert_eq!(self::directory(5).neighbours(Id(24)), None);
+    assert_eq!(self::table(5).neighbours(Id(24)), None);
     let two = filled(5, 2);
     let (predecessor, fingers) = two.neighbours(Id(24)).unwrap();
     assert_eq!((predecessor.id, ids(fingers)), (Id(26), vec![26, 24]));
@@ -60,83 +60,83 @@ fn fingers_are_distinct_successors_of_powers_of_two() {
 
 #[test]
 fn full_ring_rejects_nodes_until_one_leaves() {
-    let mut directory = filled(1, 2);
-    assert_eq!(ids(directory.nodes()), [1, 0]);
-    assert_eq!(directory.register(&address(3), None, 3, START), Err(RegistrationError::Full));
-    assert!(directory.deregister(Id(1)));
-    assert!(!directory.deregister(Id(1)));
-    assert_eq!(directory.register(&address(3), None, 3, START), Ok(Id(1)));
-    assert_eq!(ids(directory.nodes()), [0, 1]);
+    let mut table = filled(1, 2);
+    assert_eq!(ids(table.nodes()), [1, 0]);
+    assert_eq!(table.register(&address(3), None, 3, START), Err(RegistrationError::Full));
+    assert!(table.deregister(Id(1)));
+    assert!(!table.deregister(Id(1)));
+    assert_eq!(table.register(&address(3), None, 3, START), Ok(Id(1)));
+    assert_eq!(ids(table.nodes()), [0, 1]);
 }
 
 #[test]
 fn all_ids_are_assigned_up_to_the_limit() {
-    let mut directory = filled(8, 256);
-    let mut all = ids(directory.nodes());
+    let mut table = filled(8, 256);
+    let mut all = ids(table.nodes());
     all.sort_unstable();
     assert_eq!(all, (0..256).collect::<Vec<_>>());
-    assert_eq!((directory.expire(LEASE).len(), directory.len()), (256, 0));
-    assert_eq!(self::directory(64).capacity(), NODES_LIMIT);
+    assert_eq!((table.expire(LEASE).len(), table.len()), (256, 0));
+    assert_eq!(self::table(64).capacity(), NODES_LIMIT);
 }
 
 #[test]
 fn registration_expires_without_renewal() {
     let second = Duration::from_secs(1);
-    let mut directory = filled(5, 2);
-    let renewed = directory.register(&address(1), Some(Id(24)), 1, LEASE - second);
+    let mut table = filled(5, 2);
+    let renewed = table.register(&address(1), Some(Id(24)), 1, LEASE - second);
     assert_eq!(renewed, Ok(Id(24)));
-    assert_eq!(ids(directory.expire(LEASE - second)), NOBODY);
-    assert_eq!(ids(directory.expire(LEASE)), [26]);
-    assert_eq!(ids(directory.nodes()), [24]);
-    assert_eq!(ids(directory.expire(2 * LEASE - second)), [24]);
+    assert_eq!(ids(table.expire(LEASE - second)), NO_NODES);
+    assert_eq!(ids(table.expire(LEASE)), [26]);
+    assert_eq!(ids(table.nodes()), [24]);
+    assert_eq!(ids(table.expire(2 * LEASE - second)), [24]);
     // The node was only slow, and gets its id back.
-    assert_eq!(directory.register(&address(1), Some(Id(24)), 1, 3 * LEASE), Ok(Id(24)));
+    assert_eq!(table.register(&address(1), Some(Id(24)), 1, 3 * LEASE), Ok(Id(24)));
 }
 
 #[test]
 fn restarted_process_keeps_its_id_and_replaces_the_old_one() {
-    let mut directory = filled(5, 3);
-    assert_eq!(directory.register(&address(1), None, 9, START), Ok(Id(24)));
-    let renewed = directory.register(&address(1), Some(Id(24)), 1, START);
+    let mut table = filled(5, 3);
+    assert_eq!(table.register(&address(1), None, 9, START), Ok(Id(24)));
+    let renewed = table.register(&address(1), Some(Id(24)), 1, START);
     assert_eq!(renewed, Err(RegistrationError::AddressTaken(Id(24))));
-    assert_eq!(directory.register(&address(1), Some(Id(24)), 9, START), Ok(Id(24)));
+    assert_eq!(table.register(&address(1), Some(Id(24)), 9, START), Ok(Id(24)));
     // A retry after a lost response.
-    assert_eq!(directory.register(&address(1), None, 9, START), Ok(Id(24)));
+    assert_eq!(table.register(&address(1), None, 9, START), Ok(Id(24)));
     // The node must renew with the id that it has.
-    let other = directory.register(&address(1), Some(Id(7)), 9, START);
+    let other = table.register(&address(1), Some(Id(7)), 9, START);
     assert_eq!(other, Err(RegistrationError::AddressTaken(Id(24))));
-    assert_eq!(ids(directory.nodes()), [24, 26, 2]);
+    assert_eq!(ids(table.nodes()), [24, 26, 2]);
 }
 
 #[test]
 fn nodes_keep_their_ids_after_a_registry_restart() {
-    let mut directory = directory(5);
-    assert_eq!(directory.register(&address(2), Some(Id(26)), 2, START), Ok(Id(26)));
+    let mut table = table(5);
+    assert_eq!(table.register(&address(2), Some(Id(26)), 2, START), Ok(Id(26)));
     assert_eq!(
-        directory.register(&address(9), Some(Id(26)), 9, START),
+        table.register(&address(9), Some(Id(26)), 9, START),
         Err(RegistrationError::IdTaken)
     );
-    assert_eq!(directory.register(&address(3), None, 3, START), Ok(Id(24)));
+    assert_eq!(table.register(&address(3), None, 3, START), Ok(Id(24)));
     // The next id of the generator is 26, which is taken.
-    assert_eq!(directory.register(&address(4), None, 4, START), Ok(Id(2)));
+    assert_eq!(table.register(&address(4), None, 4, START), Ok(Id(2)));
     // The running node 24 registers after a new one has got its id.
-    assert_eq!(directory.register(&address(1), Some(Id(24)), 1, START), Ok(Id(24)));
-    let new = directory.register(&address(3), Some(Id(24)), 3, START);
+    assert_eq!(table.register(&address(1), Some(Id(24)), 1, START), Ok(Id(24)));
+    let new = table.register(&address(3), Some(Id(24)), 3, START);
     assert_eq!(new, Err(RegistrationError::IdTaken));
 }
 
 #[test]
 fn registration_without_renewal_never_expires() {
-    let mut directory = directory(5);
-    assert_eq!(directory.register(&address(1), None, NEVER_RENEWS, START), Ok(Id(24)));
-    let twice = directory.register(&address(1), None, NEVER_RENEWS, START);
+    let mut table = table(5);
+    assert_eq!(table.register(&address(1), None, NEVER_RENEWS, START), Ok(Id(24)));
+    let twice = table.register(&address(1), None, NEVER_RENEWS, START);
     assert_eq!(twice, Err(RegistrationError::Registered(Id(24))));
-    assert_eq!(ids(directory.expire(1_000 * LEASE)), NOBODY);
+    assert_eq!(ids(table.expire(1_000 * LEASE)), NO_NODES);
     // A client that never renews cannot replace a live process.
-    directory.register(&address(2), None, 2, START).unwrap();
-    let plain = directory.register(&address(2), None, NEVER_RENEWS, START);
+    table.register(&address(2), None, 2, START).unwrap();
+    let plain = table.register(&address(2), None, NEVER_RENEWS, START);
     assert_eq!(plain, Err(RegistrationError::Registered(Id(26))));
     // A process that renews can replace such a client.
-    assert_eq!(directory.register(&address(1), None, 8, START), Ok(Id(24)));
-    assert_eq!(ids(directory.expire(LEASE)), [24, 26]);
+    assert_eq!(table.register(&address(1), None, 8, START), Ok(Id(24)));
+    assert_eq!(ids(table.expire(LEASE)), [24, 26]);
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chord_protocol::{Circle, Mode, REPLICAS_LIMIT};
+use chord_protocol::{IdSpace, Mode, REPLICAS_LIMIT};
 
-use crate::{identity, wire};
+use crate::{id_scheme, wire};
 
-/// The most contacts in `CHORD_JOIN`.
+/// The maximum number of contacts in `CHORD_JOIN`.
 const CONTACTS_LIMIT: usize = 256;
 /// The default of m without a registry.
 const BITS: u32 = 64;
@@ -28,10 +28,10 @@ chassis::settings! {
 
 impl RegistrySettings {
     /// Validates the settings. Returns the circle and the lease of the nodes.
-    pub(super) fn check(&self) -> anyhow::Result<(Circle, Duration)> {
+    pub(super) fn check(&self) -> anyhow::Result<(IdSpace, Duration)> {
         address("CHORD_ADDRESS", &self.address)?;
         ensure_within("CHORD_LEASE_MS", self.lease_ms, 100, 86_400_000)?;
-        Ok((circle(self.bits)?, Duration::from_millis(self.lease_ms)))
+        Ok((id_space(self.bits)?, Duration::from_millis(self.lease_ms)))
     }
 }
 
@@ -45,8 +45,8 @@ chassis::settings! {
         /// ENSEMBLE_LISTEN is set.
         address: String = "127.0.0.1:5001",
         /// Without a registry: the nodes through which it joins, `host:port,host:port,…`. A node in
-        /// this list starts a ring if no other answers. Other nodes wait. If unset, the node starts
-        /// a ring at once.
+        /// this list starts a ring if no other responds. Other nodes wait. If unset, the node
+        /// starts a ring at once.
         join: Option<String> = "",
         /// Without a registry: m, the number of bits of an id [default: 64]. The same for all
         /// nodes.
@@ -55,13 +55,13 @@ chassis::settings! {
         ring: String = "ensemble",
         /// The number of successors that replicate the keys of a node, 1 to 16.
         replicas: usize = "3",
-        /// Time between two rounds of stabilisation, in milliseconds.
-        stabilise_ms: u64 = "500",
+        /// Time between two rounds of stabilization, in milliseconds.
+        stabilize_ms: u64 = "500",
         /// Time after which a request to another node has failed, in milliseconds.
-        patience_ms: u64 = "500",
-        /// Time without an answer after which a node of CHORD_JOIN starts a ring, in milliseconds.
-        found_ms: u64 = "8000",
-        /// The most bytes of keys and values, in mebibytes.
+        rpc_timeout_ms: u64 = "500",
+        /// Time without a response after which a node of CHORD_JOIN starts a ring, in milliseconds.
+        create_after_ms: u64 = "8000",
+        /// The maximum number of bytes of keys and values, in mebibytes.
         store_mib: u64 = "256",
         /// The default mode of lookups: `recursive` is faster, `iterative` measures each hop.
         lookup: Mode = "recursive",
@@ -75,7 +75,7 @@ pub(super) enum Source {
     Registry(String),
     /// The id from its own address, the contacts from `CHORD_JOIN`.
     Contacts {
-        circle: Circle,
+        id_space: IdSpace,
         /// The other nodes through which it joins.
         contacts: Vec<Arc<str>>,
         /// Whether other nodes join through this one.
@@ -85,22 +85,22 @@ pub(super) enum Source {
 
 /// The validated settings of a node.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct NodeConfig {
     pub(super) address: Arc<str>,
     pub(super) source: Source,
     pub(super) ring: Arc<str>,
     pub(super) settings: NodeSettings,
 }
 
-impl Plan {
+impl NodeConfig {
     pub(super) fn of(settings: NodeSettings) -> anyhow::Result<Self> {
         let address = address("CHORD_ADDRESS", &settings.address)?;
         let source = source(&settings, &address)?;
-        let ring = identity::name(&settings.ring).context("CHORD_RING")?;
+        let ring = id_scheme::name(&settings.ring).context("CHORD_RING")?;
         ensure_within("CHORD_REPLICAS", settings.replicas as u64, 1, REPLICAS_LIMIT as u64)?;
-        ensure_within("CHORD_STABILISE_MS", settings.stabilise_ms, 10, 60_000)?;
-        ensure_within("CHORD_PATIENCE_MS", settings.patience_ms, 10, 60_000)?;
-        ensure_within("CHORD_FOUND_MS", settings.found_ms, 1, 600_000)?;
+        ensure_within("CHORD_STABILIZE_MS", settings.stabilize_ms, 10, 60_000)?;
+        ensure_within("CHORD_RPC_TIMEOUT_MS", settings.rpc_timeout_ms, 10, 60_000)?;
+        ensure_within("CHORD_CREATE_AFTER_MS", settings.create_after_ms, 1, 600_000)?;
         ensure_within("CHORD_STORE_MIB", settings.store_mib, 1, 65_536)?;
         Ok(Self { address, source, ring, settings })
     }
@@ -124,7 +124,7 @@ fn source(settings: &NodeSettings, own: &Arc<str>) -> anyhow::Result<Source> {
         );
         return Ok(Source::Registry(registry.to_string()));
     }
-    let circle = circle(settings.bits.unwrap_or(BITS))?;
+    let id_space = id_space(settings.bits.unwrap_or(BITS))?;
     let mut contacts = Vec::new();
     let listed = settings.join.iter().flat_map(|all| all.split(',')).map(str::trim);
     for contact in listed.filter(|contact| !contact.is_empty()) {
@@ -137,19 +137,19 @@ fn source(settings: &NodeSettings, own: &Arc<str>) -> anyhow::Result<Source> {
     ensure!(count <= CONTACTS_LIMIT, "CHORD_JOIN: {count} nodes; use at most {CONTACTS_LIMIT}");
     let is_contact = contacts.is_empty() || contacts.contains(own);
     contacts.retain(|contact| contact != own);
-    Ok(Source::Contacts { circle, contacts, is_contact })
+    Ok(Source::Contacts { id_space, contacts, is_contact })
 }
 
-fn circle(bits: u32) -> anyhow::Result<Circle> {
-    identity::circle(bits).with_context(|| format!("CHORD_BITS={bits}"))
+fn id_space(bits: u32) -> anyhow::Result<IdSpace> {
+    id_scheme::id_space(bits).with_context(|| format!("CHORD_BITS={bits}"))
 }
 
 fn address(name: &str, text: &str) -> anyhow::Result<Arc<str>> {
-    wire::address(name, text).map_err(|wrong| anyhow::anyhow!("{wrong}"))
+    wire::address(name, text).map_err(|error| anyhow::anyhow!("{error}"))
 }
 
-fn ensure_within(name: &str, value: u64, least: u64, most: u64) -> anyhow::Result<()> {
-    ensure!((least..=most).contains(&value), "{name}={value}: use {least} to {most}");
+fn ensure_within(name: &str, value: u64, min: u64, max: u64) -> anyhow::Result<()> {
+    ensure!((min..=max).contains(&value), "{name}={value}: use {min} to {max}");
     Ok(())
 }
 
@@ -165,7 +165,7 @@ mod tests {
         variables.iter().map(own).collect()
     }
 
-    fn refusal(role: &Role, variables: &[(&str, &str)]) -> String {
+    fn error_of(role: &Role, variables: &[(&str, &str)]) -> String {
         let error = role.check(&environment(variables)).unwrap_err();
         format!("{error:#}")
     }
@@ -174,7 +174,7 @@ mod tests {
     fn invalid_registry_settings_are_named() {
         assert_eq!(REGISTRY.check(&environment(&[])).unwrap().port(), 5000);
         assert!(REGISTRY.check(&environment(&[("CHORD_BITS", "64")])).is_ok());
-        for (name, value, said) in [
+        for (name, value, expected) in [
             ("CHORD_BITS", "0", "CHORD_BITS=0: ids have 1 to 64 bits"),
             ("CHORD_BITS", "65", "CHORD_BITS=65: ids have 1 to 64 bits"),
             ("CHORD_BITS", "-1", "CHORD_BITS=-1"),
@@ -183,8 +183,8 @@ mod tests {
             ("CHORD_ADDRESS", "localhost:0", "no port from 1 to 65535"),
             ("CHORD_RING", "x", "CHORD_RING: unknown variable"),
         ] {
-            let error = refusal(&REGISTRY, &[(name, value)]);
-            assert!(error.contains(said), "{name}={value}: {error}");
+            let error = error_of(&REGISTRY, &[(name, value)]);
+            assert!(error.contains(expected), "{name}={value}: {error}");
         }
     }
 
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(NODE.check(&environment(&[])).unwrap().port(), 5001);
         let registry = ("CHORD_REGISTRY", "127.0.0.1:5000");
         assert!(NODE.check(&environment(&[registry])).is_ok());
-        for (variables, said) in [
+        for (variables, expected) in [
             (&[registry, ("CHORD_JOIN", "a:1")][..], "CHORD_JOIN and CHORD_REGISTRY"),
             (&[registry, ("CHORD_BITS", "5")], "CHORD_BITS and CHORD_REGISTRY"),
             (
@@ -207,22 +207,24 @@ mod tests {
             (&[("CHORD_RING", "a/b")], "CHORD_RING: use letters"),
             (&[("CHORD_REPLICAS", "0")], "CHORD_REPLICAS=0: use 1 to 16"),
             (&[("CHORD_REPLICAS", "17")], "CHORD_REPLICAS=17: use 1 to 16"),
-            (&[("CHORD_STABILISE_MS", "0")], "CHORD_STABILISE_MS=0"),
-            (&[("CHORD_PATIENCE_MS", "0")], "CHORD_PATIENCE_MS=0"),
-            (&[("CHORD_FOUND_MS", "0")], "CHORD_FOUND_MS=0"),
+            (&[("CHORD_STABILIZE_MS", "0")], "CHORD_STABILIZE_MS=0"),
+            (&[("CHORD_RPC_TIMEOUT_MS", "0")], "CHORD_RPC_TIMEOUT_MS=0"),
+            (&[("CHORD_CREATE_AFTER_MS", "0")], "CHORD_CREATE_AFTER_MS=0"),
             (&[("CHORD_STORE_MIB", "0")], "CHORD_STORE_MIB=0"),
             (&[("CHORD_LOOKUP", "both")], "CHORD_LOOKUP=both"),
         ] {
-            let error = refusal(&NODE, variables);
-            assert!(error.contains(said), "{variables:?}: {error}");
+            let error = error_of(&NODE, variables);
+            assert!(error.contains(expected), "{variables:?}: {error}");
         }
     }
 
     #[test]
     fn only_contacts_may_start_a_ring() {
         let of = |variables: &[(&str, &str)]| {
-            let plan = Plan::of(environment(variables).read().unwrap()).unwrap();
-            let Source::Contacts { contacts, is_contact, .. } = plan.source else { panic!() };
+            let node_config = NodeConfig::of(environment(variables).read().unwrap()).unwrap();
+            let Source::Contacts { contacts, is_contact, .. } = node_config.source else {
+                panic!()
+            };
             (contacts.iter().map(|it| it.to_string()).collect::<Vec<_>>(), is_contact)
         };
         let own = ("CHORD_ADDRESS", "a:1");

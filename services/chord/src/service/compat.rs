@@ -1,6 +1,7 @@
-//! `ChordServices`: the calls of the course's client, translated to our services.
+//! `ChordServices`: the calls of the legacy client of the course document (see `docs/origin.md`),
+//! translated to our services.
 
-use proto::compat as course;
+use proto::compat;
 use proto::compat::chord_services_server::{ChordServices, ChordServicesServer};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_server::NodeService as _;
@@ -9,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Registry, Service};
 
-/// The course has one service for both roles.
+/// The compat protocol has one service for both roles.
 pub(super) enum Process {
     Registry(Registry),
     Node(Service),
@@ -33,11 +34,11 @@ fn pairs(peers: &[pb::Peer]) -> Vec<String> {
 }
 
 fn responsible(path: Option<pb::Path>) -> pb::Peer {
-    path.and_then(|path| path.by).unwrap_or_default()
+    path.and_then(|path| path.owner).unwrap_or_default()
 }
 
 fn narrow(id: u64) -> Result<i32, Status> {
-    let reason = || format!("id {id} does not fit into the course's protocol; use m below 32");
+    let reason = || format!("id {id} does not fit into the compat protocol; use m below 32");
     i32::try_from(id).map_err(|_| Status::out_of_range(reason()))
 }
 
@@ -45,51 +46,51 @@ fn narrow(id: u64) -> Result<i32, Status> {
 impl ChordServices for Process {
     async fn connection_type(
         &self,
-        _: Request<course::ChordQuery>,
-    ) -> Result<Response<course::ChordProcess>, Status> {
+        _: Request<compat::ChordQuery>,
+    ) -> Result<Response<compat::ChordProcess>, Status> {
         let name = if matches!(self, Self::Registry(_)) { "Registry" } else { "Node" };
-        Ok(Response::new(course::ChordProcess { r#type: name.into() }))
+        Ok(Response::new(compat::ChordProcess { r#type: name.into() }))
     }
 
     async fn get_chord_info(
         &self,
-        request: Request<course::ChordQuery>,
-    ) -> Result<Response<course::ChordNodes>, Status> {
+        request: Request<compat::ChordQuery>,
+    ) -> Result<Response<compat::ChordNodes>, Status> {
         let Self::Registry(registry) = self else {
             return Err(Status::failed_precondition("connect to the registry first"));
         };
         let listed = registry.get_chord_info(request.map(|_| pb::GetChordInfoRequest {})).await?;
-        Ok(listed.map(|listed| course::ChordNodes { info: pairs(&listed.nodes) }))
+        Ok(listed.map(|listed| compat::ChordNodes { info: pairs(&listed.nodes) }))
     }
 
     async fn get_finger_table(
         &self,
-        request: Request<course::ChordQuery>,
-    ) -> Result<Response<course::ChordFingers>, Status> {
+        request: Request<compat::ChordQuery>,
+    ) -> Result<Response<compat::ChordFingers>, Status> {
         let request = request.map(|_| pb::GetFingerTableRequest {});
         let table = self.node()?.get_finger_table(request).await?.into_inner();
         let id = narrow(table.node.unwrap_or_default().id)?;
-        Ok(Response::new(course::ChordFingers { id, finger_table: pairs(&table.fingers) }))
+        Ok(Response::new(compat::ChordFingers { id, finger_table: pairs(&table.fingers) }))
     }
 
     async fn save(
         &self,
-        request: Request<course::ChordEntry>,
-    ) -> Result<Response<course::ChordChange>, Status> {
-        let request = request.map(|course::ChordEntry { key, text }| pb::SaveRequest {
+        request: Request<compat::ChordEntry>,
+    ) -> Result<Response<compat::ChordChange>, Status> {
+        let request = request.map(|compat::ChordEntry { key, text }| pb::SaveRequest {
             key: key.into(),
             value: text.into(),
             ..<_>::default()
         });
         let pb::SaveResponse { saved, path, .. } = self.node()?.save(request).await?.into_inner();
         let message = responsible(path).id.to_string();
-        Ok(Response::new(course::ChordChange { state: saved, message }))
+        Ok(Response::new(compat::ChordChange { state: saved, message }))
     }
 
     async fn remove(
         &self,
-        request: Request<course::ChordKey>,
-    ) -> Result<Response<course::ChordChange>, Status> {
+        request: Request<compat::ChordKey>,
+    ) -> Result<Response<compat::ChordChange>, Status> {
         let key = request.get_ref().key.clone();
         let request = request.map(|it| pb::RemoveRequest { key: it.key.into(), ..<_>::default() });
         let response = self.node()?.remove(request).await?.into_inner();
@@ -98,13 +99,13 @@ impl ChordServices for Process {
             true => id.to_string(),
             false => format!("{key} does not exist in node {id}"),
         };
-        Ok(Response::new(course::ChordChange { state: response.removed, message }))
+        Ok(Response::new(compat::ChordChange { state: response.removed, message }))
     }
 
     async fn find(
         &self,
-        request: Request<course::ChordKey>,
-    ) -> Result<Response<course::ChordLookup>, Status> {
+        request: Request<compat::ChordKey>,
+    ) -> Result<Response<compat::ChordLookup>, Status> {
         let key = request.get_ref().key.clone();
         let request = request.map(|it| pb::FindRequest { key: it.key.into(), ..<_>::default() });
         let pb::FindResponse { value, path, .. } = self.node()?.find(request).await?.into_inner();
@@ -113,6 +114,6 @@ impl ChordServices for Process {
             true => format!("True, {key} is saved in node {id}"),
             false => format!("False, {key} does not exist in node {id}"),
         };
-        Ok(Response::new(course::ChordLookup { state, id: narrow(id)?, addr: address, message }))
+        Ok(Response::new(compat::ChordLookup { state, id: narrow(id)?, addr: address, message }))
     }
 }

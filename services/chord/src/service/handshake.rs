@@ -1,19 +1,19 @@
-//! Checks the identity of a node that opens a link to this one.
+//! The handshake of a link: verifies the id and address of a node that connects to this one.
 
 use chassis::peers::{self, Hooks};
 use chord_protocol::{Chord, Peer, Request};
 use tonic::{Code, Status};
 
-use super::Node;
-use super::refusal::status_with_reason;
+use super::LocalNode;
+use super::error::status_with_reason;
 use crate::wire;
 
 #[tonic::async_trait]
-impl Hooks<Chord> for Node {
+impl Hooks<Chord> for LocalNode {
     /// The id must be that of the address, or the registry must have assigned it.
     async fn verify(&self, peer: &peers::Peer) -> Result<(), Status> {
         let Self { ring, registry, .. } = self;
-        let id = wire::place("id", peer.id.0, ring.circle)?;
+        let id = wire::id("id", peer.id.0, ring.id_space)?;
         let address = wire::address("address", &peer.address)?;
         let reject =
             |message| Err(status_with_reason(Code::FailedPrecondition, "FALSE_ID", message));
@@ -24,7 +24,7 @@ impl Hooks<Chord> for Node {
         }
         let peer = Peer { id, address };
         if let Some(registry) = registry
-            && !registry.verifies(&peer, ring.circle).await
+            && !registry.is_registered_peer(&peer, ring.id_space).await
         {
             return reject(format!("the registry knows no node {id} at {}", peer.address));
         }
@@ -32,6 +32,6 @@ impl Hooks<Chord> for Node {
     }
 
     fn mistaken(&self, peer: &peers::Peer) -> Option<Request> {
-        Some(Request::Mistaken(Peer { id: peer.id.into(), address: peer.address.as_str().into() }))
+        Some(Request::WrongPeer(Peer { id: peer.id.into(), address: peer.address.as_str().into() }))
     }
 }

@@ -6,29 +6,30 @@ use chassis::server::status::invalid;
 use chassis::telemetry::Span;
 use chassis::time_left;
 use chord_protocol::{
-    Action, Id, Key, Mode, Operation, Outcome, Peer, Performed, Refusal, Request, View,
+    Action, FingerRun, Id, Key, Mode, Operation, OperationError, OperationResult, Outcome, Peer,
+    Request, View,
 };
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_server::NodeService;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use super::refusal::refusal_status;
+use super::error::error_status;
 use super::{LEAVE_TIMEOUT, Service, stopping, wait_until_true};
-use crate::identity::Identity;
+use crate::id_scheme::IdScheme;
 use crate::wire;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
-/// How long before the caller's deadline the answer is sent, so that it arrives in time; at most a
-/// tenth of the time.
-const ANSWER_MARGIN: Duration = Duration::from_millis(100);
+/// How long before the caller's deadline the response is sent, so that it arrives in time; at most
+/// a tenth of the time.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 /// Additional time for the protocol to report a timeout before the request fails here.
 const PROTOCOL_MARGIN: Duration = Duration::from_millis(500);
 
 impl Service {
-    /// Carries out an action on a key. Returns the result and the path of the lookup.
-    async fn perform(
+    /// Executes an action on a key. Returns the result and the path of the lookup.
+    async fn execute(
         &self,
         (id, key): (Id, Key),
         action: Action,
@@ -41,32 +42,33 @@ impl Service {
             pb::Mode::Recursive => Mode::Recursive,
         };
         let left = time_left(metadata).unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_LIMIT);
-        let budget = left - ANSWER_MARGIN.min(left / 10);
+        let timeout = left - RESPONSE_MARGIN.min(left / 10);
         let operation = Operation { id, key, action, trace: Span::current().trace() };
-        let request = |request_id| Request::Perform(request_id, operation, mode, budget);
-        let asking = tokio::time::timeout(budget + PROTOCOL_MARGIN, self.0.callers.ask(request));
-        let Performed { outcome, by, path } = match asking.await {
-            Ok(Some(outcome)) => outcome.map_err(refusal_status)?,
+        let request = |request_id| Request::Execute(request_id, operation, mode, timeout);
+        let response = tokio::time::timeout(timeout + PROTOCOL_MARGIN, self.0.callers.ask(request));
+        let OperationResult { outcome, owner, path } = match response.await {
+            Ok(Some(outcome)) => outcome.map_err(error_status)?,
             Ok(None) => return Err(stopping()),
-            Err(_) => return Err(refusal_status(Refusal::Unknown)),
+            Err(_) => return Err(error_status(OperationError::Unknown)),
         };
-        let (by, hops) = (wire::encode_peer(&by), path.iter().map(wire::encode_hop).collect());
-        Ok((outcome, Some(pb::Path { by: Some(by), hops })))
+        let (owner, hops) =
+            (wire::encode_peer(&owner), path.iter().map(wire::encode_hop).collect());
+        Ok((outcome, Some(pb::Path { owner: Some(owner), hops })))
     }
 
-    /// A key and its place.
-    fn place(&self, key: &[u8]) -> Result<(Id, Key), Status> {
+    /// A key and its id.
+    fn item_key(&self, key: &[u8]) -> Result<(Id, Key), Status> {
         let key = wire::key(key)?;
         Ok((self.0.node.ring.key(&key), key))
     }
 
     fn state(&self, view: &View) -> pb::GetStateResponse {
-        let super::Node { ring, replicas, registry, .. } = &self.0.node;
-        let identity = match ring.identity {
-            Identity::Registry => pb::Identity::Registry,
-            Identity::Sha1 => pb::Identity::Sha1,
+        let super::LocalNode { ring, replicas, registry, .. } = &self.0.node;
+        let id_scheme = match ring.id_scheme {
+            IdScheme::Registry => pb::IdScheme::Registry,
+            IdScheme::Sha1 => pb::IdScheme::Sha1,
         };
-        let finger = |(index, count, peer): &(u32, u32, Peer)| pb::Finger {
+        let finger = |FingerRun { index, count, peer }: &FingerRun| pb::Finger {
             index: *index,
             count: *count,
             peer: Some(wire::encode_peer(peer)),
@@ -74,7 +76,7 @@ impl Service {
         pb::GetStateResponse {
             node: Some(wire::encode_peer(&view.node)),
             bits: view.bits,
-            identity: identity.into(),
+            id_scheme: id_scheme.into(),
             ring: ring.name.to_string(),
             phase: view.phase.to_owned(),
             predecessor: view.predecessor.as_ref().map(wire::encode_peer),
@@ -82,11 +84,11 @@ impl Service {
             fingers: view.fingers.iter().map(finger).collect(),
             ready: view.ready.is_some(),
             keys: view.keys,
-            copies: view.copies,
+            replica_keys: view.replica_keys,
             bytes: view.bytes,
             bytes_limit: view.bytes_limit,
-            counted: view.counted,
-            lost: wire::encode_peers(&view.lost),
+            member_count: view.member_count,
+            suspected: wire::encode_peers(&view.suspected),
             replicas: *replicas as u32,
             registry: registry.as_ref().map_or_else(String::new, |it| it.registry().to_owned()),
             registered: registry.as_ref().is_some_and(|registry| registry.is_registered()),
@@ -99,7 +101,7 @@ fn has_changed(outcome: &Outcome) -> Result<bool, Status> {
     match outcome {
         Outcome::Saved | Outcome::Removed => Ok(true),
         Outcome::Exists | Outcome::Missing => Ok(false),
-        Outcome::Located | Outcome::Found(_) | Outcome::Listed(_) | Outcome::Declined(_) => {
+        Outcome::Located | Outcome::Found(_) | Outcome::Listed(_) | Outcome::Rejected(_) => {
             Err(unexpected())
         }
     }
@@ -117,7 +119,7 @@ impl NodeService for Service {
     ) -> Result<Response<pb::GetFingerTableResponse>, Status> {
         let view = self.view().await?;
         let mut fingers = Vec::<Peer>::new();
-        for (_, _, peer) in view.fingers {
+        for FingerRun { peer, .. } in view.fingers {
             if !fingers.contains(&peer) {
                 fingers.push(peer);
             }
@@ -142,8 +144,8 @@ impl NodeService for Service {
             true => Action::Overwrite(value),
             false => Action::Save(value),
         };
-        let (id, key) = self.place(&request.key)?;
-        let (outcome, path) = self.perform((id, key), action, request.mode(), &metadata).await?;
+        let (id, key) = self.item_key(&request.key)?;
+        let (outcome, path) = self.execute((id, key), action, request.mode(), &metadata).await?;
         Ok(Response::new(pb::SaveResponse { saved: has_changed(&outcome)?, path, id: id.0 }))
     }
 
@@ -152,9 +154,9 @@ impl NodeService for Service {
         request: tonic::Request<pb::RemoveRequest>,
     ) -> Result<Response<pb::RemoveResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
-        let (id, key) = self.place(&request.key)?;
+        let (id, key) = self.item_key(&request.key)?;
         let (outcome, path) =
-            self.perform((id, key), Action::Remove, request.mode(), &metadata).await?;
+            self.execute((id, key), Action::Remove, request.mode(), &metadata).await?;
         Ok(Response::new(pb::RemoveResponse { removed: has_changed(&outcome)?, path, id: id.0 }))
     }
 
@@ -163,9 +165,9 @@ impl NodeService for Service {
         request: tonic::Request<pb::FindRequest>,
     ) -> Result<Response<pb::FindResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
-        let (id, key) = self.place(&request.key)?;
+        let (id, key) = self.item_key(&request.key)?;
         let (outcome, path) =
-            self.perform((id, key), Action::Find, request.mode(), &metadata).await?;
+            self.execute((id, key), Action::Find, request.mode(), &metadata).await?;
         let value = match outcome {
             Outcome::Found(value) => Some(value),
             Outcome::Missing => None,
@@ -174,7 +176,7 @@ impl NodeService for Service {
             | Outcome::Exists
             | Outcome::Removed
             | Outcome::Listed(_)
-            | Outcome::Declined(_) => return Err(unexpected()),
+            | Outcome::Rejected(_) => return Err(unexpected()),
         };
         Ok(Response::new(pb::FindResponse { value, path, id: id.0 }))
     }
@@ -191,10 +193,10 @@ impl NodeService for Service {
         };
         let after = wire::cursor(&request.after.unwrap_or_default(), &self.0.node.ring);
         let after = after.map_err(|it| it.within("after"))?;
-        let (outcome, path) = self.perform(after, action, mode, &metadata).await?;
+        let (outcome, path) = self.execute(after, action, mode, &metadata).await?;
         let Outcome::Listed(listing) = outcome else { return Err(unexpected()) };
-        let keys = listing.keys.into_iter().map(wire::encode_place).collect();
-        let next = listing.next.map(wire::encode_place);
+        let keys = listing.keys.into_iter().map(wire::encode_item_key).collect();
+        let next = listing.next.map(wire::encode_item_key);
         Ok(Response::new(pb::ListResponse { keys, next, path }))
     }
 
@@ -204,15 +206,15 @@ impl NodeService for Service {
     ) -> Result<Response<pb::LocateResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
         let mode = request.mode();
-        let id: Id = match request.place {
-            Some(pb::locate_request::Place::Id(id)) => {
-                wire::place("id", id, self.0.node.ring.circle)?
+        let id: Id = match request.target {
+            Some(pb::locate_request::Target::Id(id)) => {
+                wire::id("id", id, self.0.node.ring.id_space)?
             }
-            Some(pb::locate_request::Place::Key(key)) => self.0.node.ring.key(&wire::key(&key)?),
-            None => return Err(invalid("place", "missing; set id or key")),
+            Some(pb::locate_request::Target::Key(key)) => self.0.node.ring.key(&wire::key(&key)?),
+            None => return Err(invalid("target", "missing; set id or key")),
         };
-        let place = (id, Key::default());
-        let (_, path) = self.perform(place, Action::Locate, mode, &metadata).await?;
+        let item_key = (id, Key::default());
+        let (_, path) = self.execute(item_key, Action::Locate, mode, &metadata).await?;
         Ok(Response::new(pb::LocateResponse { id: id.0, path }))
     }
 

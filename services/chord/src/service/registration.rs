@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use chassis::Inbox;
 use chassis::client::channel::{Channel, Connector};
-use chassis::client::request;
-use chord_protocol::{Chord, Circle, Id, Peer, Request};
+use chassis::client::{Backoff, request};
+use chord_protocol::{Chord, Id, IdSpace, Peer, Request};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;
 use protocol::Input;
@@ -21,16 +21,15 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 use tracing::{info, warn};
 
-use super::{Node, locked};
-use crate::{identity, wire};
+use super::{LocalNode, locked};
+use crate::{id_scheme, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-const SHORTEST_BACKOFF: Duration = Duration::from_millis(100);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// Time between two renewals when the lease never expires.
 const LONG_LEASE: Duration = Duration::from_secs(15);
-/// Least time between two requests about unknown nodes.
-const ASK_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum time between two requests about unknown nodes.
+const QUERY_INTERVAL: Duration = Duration::from_secs(1);
 const KNOWN_LIMIT: usize = 65_536;
 /// The longest response: as many nodes with the longest addresses.
 const MESSAGE_LIMIT: usize = 32 << 20;
@@ -38,7 +37,7 @@ const MESSAGE_LIMIT: usize = 32 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct AssignedIdentity {
     pub(crate) id: Id,
-    pub(crate) circle: Circle,
+    pub(crate) id_space: IdSpace,
     /// The other nodes, in order of registration.
     pub(crate) others: Vec<Peer>,
 }
@@ -46,22 +45,22 @@ pub(crate) struct AssignedIdentity {
 enum Failure {
     /// A retry may succeed.
     Unreachable(anyhow::Error),
-    Rejected(Rejection),
+    Rejected(RegistryRejection),
 }
 
 #[derive(Debug)]
-pub(crate) struct Rejection {
+pub(crate) struct RegistryRejection {
     reason: String,
     message: String,
 }
 
-impl Display for Rejection {
+impl Display for RegistryRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the registry rejected this node: {}", self.message)
     }
 }
 
-impl std::error::Error for Rejection {}
+impl std::error::Error for RegistryRejection {}
 
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
@@ -71,7 +70,7 @@ impl From<Status> for Failure {
         }
         let info = status.get_details_error_info();
         let reason = info.map(|info| info.reason).unwrap_or_default();
-        Self::Rejected(Rejection { reason, message })
+        Self::Rejected(RegistryRejection { reason, message })
     }
 }
 
@@ -86,8 +85,14 @@ pub(crate) struct Registration {
     rejected: AtomicBool,
     /// The nodes that the registry has listed, by id.
     known: Mutex<BTreeMap<Id, Arc<str>>>,
-    /// When the registry was last asked about an unknown node, and whether it answered.
-    asked: AsyncMutex<Option<(Instant, bool)>>,
+    last_query: AsyncMutex<Option<Query>>,
+}
+
+/// A request to the registry about an unknown node.
+#[derive(Clone, Copy)]
+struct Query {
+    at: Instant,
+    succeeded: bool,
 }
 
 impl Registration {
@@ -102,7 +107,7 @@ impl Registration {
             registered: AtomicBool::new(false),
             rejected: AtomicBool::new(false),
             known: Mutex::default(),
-            asked: AsyncMutex::default(),
+            last_query: AsyncMutex::default(),
         }
     }
 
@@ -116,84 +121,84 @@ impl Registration {
 
     /// Registers this node, with retries.
     pub(crate) async fn obtain_id(&self) -> anyhow::Result<AssignedIdentity> {
-        let mut backoff = SHORTEST_BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
+            let delay = backoff.next_delay();
             match self.try_obtain_id().await {
                 Ok(assigned) => return Ok(assigned),
                 Err(Failure::Rejected(rejection)) => return Err(rejection.into()),
                 Err(Failure::Unreachable(reason)) => {
                     let reason = format!("{reason:#}");
                     warn!(
-                        registry = self.registry, reason, again_in = ?backoff,
+                        registry = self.registry, reason, retry_in = ?delay,
                         "cannot register yet; retrying"
                     );
                 }
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(LONGEST_BACKOFF);
+            tokio::time::sleep(delay).await;
         }
     }
 
     async fn try_obtain_id(&self) -> Result<AssignedIdentity, Failure> {
-        let (id, circle) = self.register(None).await?;
-        let others = self.fetch_others(circle).await.map_err(Failure::Unreachable)?;
+        let (id, id_space) = self.register(None).await?;
+        let others = self.fetch_others(id_space).await.map_err(Failure::Unreachable)?;
         info!(registry = self.registry, id = id.0, others = others.len(), "registered");
-        Ok(AssignedIdentity { id, circle, others })
+        Ok(AssignedIdentity { id, id_space, others })
     }
 
     /// Renews the lease, and passes the other nodes to the protocol as contacts. Returns when a
     /// newcomer must give its id back. A member continues without a registry that rejects it.
-    pub(super) async fn renew(&self, node: &Node, inbox: &Inbox<Chord>) -> Rejection {
-        let mut backoff = None;
+    pub(super) async fn renew(&self, node: &LocalNode, inbox: &Inbox<Chord>) -> RegistryRejection {
+        let (mut backoff, mut retry_delay) = (BACKOFF, None);
         // A restarted registry does not know all members during its first lease, and may assign one
         // of their ids. The newcomer learns that with its next renewal.
         let member_from = Instant::now() + *locked(&self.lease) * 4 / 3 + REQUEST_TIMEOUT;
         loop {
             let period = *locked(&self.lease) / 3;
-            tokio::time::sleep(backoff.unwrap_or(period)).await;
+            tokio::time::sleep(retry_delay.unwrap_or(period)).await;
             match self.renew_once(node, Instant::now() < member_from).await {
                 Ok(others) => {
-                    if backoff.take().is_some() {
-                        info!(registry = self.registry, "the registry answers again");
+                    backoff.reset();
+                    if retry_delay.take().is_some() {
+                        info!(registry = self.registry, "the registry responds again");
                     }
-                    inbox.put(Input::Request(Request::Meet(others))).await;
+                    inbox.put(Input::Request(Request::SetContacts(others))).await;
                 }
                 Err(Failure::Rejected(rejection)) => return rejection,
                 Err(Failure::Unreachable(reason)) => {
                     self.registered.store(false, Ordering::Relaxed);
-                    if backoff.is_none() {
+                    if retry_delay.is_none() {
                         let reason = format!("{reason:#}");
                         warn!(
                             registry = self.registry,
-                            reason, "the registry does not answer; continuing without it"
+                            reason, "the registry does not respond; continuing without it"
                         );
                     }
-                    let longer = backoff.map_or(SHORTEST_BACKOFF, |before| before * 2);
-                    backoff = Some(longer.min(LONGEST_BACKOFF).min(period));
+                    retry_delay = Some(backoff.next_delay().min(period));
                 }
             }
         }
     }
 
-    async fn renew_once(&self, node: &Node, is_newcomer: bool) -> Result<Vec<Peer>, Failure> {
+    async fn renew_once(&self, node: &LocalNode, is_newcomer: bool) -> Result<Vec<Peer>, Failure> {
         let registered = self.register(Some(node.me.id)).await;
         if !matches!(registered, Err(Failure::Unreachable(_))) {
             self.rejected.store(registered.is_err(), Ordering::Relaxed);
         }
-        let (id, circle) = registered.map_err(|failure| match failure {
+        let (id, id_space) = registered.map_err(|failure| match failure {
             Failure::Rejected(rejection) if !is_newcomer || rejection.reason != "ID_TAKEN" => {
                 Failure::Unreachable(rejection.into())
             }
             Failure::Rejected(_) | Failure::Unreachable(_) => failure,
         })?;
-        if (id, circle) != (node.me.id, node.ring.circle) {
-            let (bits, own) = (circle.bits(), node.ring.circle.bits());
+        if (id, id_space) != (node.me.id, node.ring.id_space) {
+            let (bits, own) = (id_space.bits(), node.ring.id_space.bits());
             return Err(Failure::Unreachable(anyhow::anyhow!(
                 "it has m = {bits} and assigns id {id}, but this is node {} with m = {own}",
                 node.me.id
             )));
         }
-        self.fetch_others(circle).await.map_err(Failure::Unreachable)
+        self.fetch_others(id_space).await.map_err(Failure::Unreachable)
     }
 
     /// Deregisters this node, unless the registry lists another process under its id.
@@ -201,12 +206,12 @@ impl Registration {
         if self.rejected.load(Ordering::Relaxed) {
             return;
         }
-        let told = async {
+        let deregistration = async {
             let request = request(pb::DeregisterRequest { id: id.0 }, REQUEST_TIMEOUT);
             self.client().await?.deregister(request).await?;
             anyhow::Ok(())
         };
-        if let Err(reason) = told.await {
+        if let Err(reason) = deregistration.await {
             let reason = format!("{reason:#}");
             warn!(registry = self.registry, reason, "cannot deregister from the registry");
         }
@@ -217,7 +222,7 @@ impl Registration {
         Ok(RegistryServiceClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT))
     }
 
-    async fn register(&self, id: Option<Id>) -> Result<(Id, Circle), Failure> {
+    async fn register(&self, id: Option<Id>) -> Result<(Id, IdSpace), Failure> {
         let message = pb::RegisterRequest {
             address: self.address.clone(),
             id: id.map(|id| id.0),
@@ -226,15 +231,15 @@ impl Registration {
         let mut client = self.client().await.map_err(Failure::Unreachable)?;
         let response = client.register(request(message, REQUEST_TIMEOUT)).await?.into_inner();
         let Some(id) = response.id else {
-            return Err(Failure::Rejected(Rejection {
+            return Err(Failure::Rejected(RegistryRejection {
                 reason: "FULL".into(),
                 message: response.error,
             }));
         };
         let checked = || {
-            let circle = identity::circle(response.bits).context("bits")?;
-            ensure!(circle.contains(Id(id)), "id {id} is too large for m");
-            Ok((Id(id), circle))
+            let id_space = id_scheme::id_space(response.bits).context("bits")?;
+            ensure!(id_space.contains(Id(id)), "id {id} is too large for m");
+            Ok((Id(id), id_space))
         };
         let checked = checked().context("malformed response of the registry");
         *locked(&self.lease) = match response.lease_ms {
@@ -246,12 +251,12 @@ impl Registration {
     }
 
     /// The other registered nodes. Skips invalid ones.
-    async fn fetch_others(&self, circle: Circle) -> anyhow::Result<Vec<Peer>> {
+    async fn fetch_others(&self, id_space: IdSpace) -> anyhow::Result<Vec<Peer>> {
         let request = request(pb::GetChordInfoRequest {}, REQUEST_TIMEOUT);
         let response = self.client().await?.get_chord_info(request).await?.into_inner();
         let peer = |peer: pb::Peer| {
             let address = wire::address("address", &peer.address).ok()?;
-            let id = wire::place("id", peer.id, circle).ok()?;
+            let id = wire::id("id", peer.id, id_space).ok()?;
             Some(Peer { id, address })
         };
         let nodes = response.nodes.into_iter().take(KNOWN_LIMIT).filter_map(peer);
@@ -264,24 +269,24 @@ impl Registration {
         Ok(others)
     }
 
-    /// Whether a peer has the id that the registry assigned to its address. Earlier answers stay
+    /// Whether a peer has the id that the registry assigned to its address. Earlier responses stay
     /// valid, because a restarted registry does not yet know all nodes. While the registry is
     /// unreachable, peers are trusted.
-    pub(super) async fn verifies(&self, peer: &Peer, circle: Circle) -> bool {
+    pub(super) async fn is_registered_peer(&self, peer: &Peer, id_space: IdSpace) -> bool {
         let arrived = Instant::now();
         let is_known = || locked(&self.known).get(&peer.id) == Some(&peer.address);
         if is_known() {
             return true;
         }
-        let mut asked = self.asked.lock().await;
-        match *asked {
-            // Another caller has asked since.
-            Some((at, answered)) if arrived < at => return !answered || is_known(),
-            Some((at, _)) => tokio::time::sleep_until(at + ASK_INTERVAL).await,
+        let mut last_query = self.last_query.lock().await;
+        match *last_query {
+            // Another caller has queried the registry since.
+            Some(Query { at, succeeded }) if arrived < at => return !succeeded || is_known(),
+            Some(Query { at, .. }) => tokio::time::sleep_until(at + QUERY_INTERVAL).await,
             None => (),
         }
-        let answered = self.fetch_others(circle).await.is_ok();
-        *asked = Some((Instant::now(), answered));
-        !answered || is_known()
+        let succeeded = self.fetch_others(id_space).await.is_ok();
+        *last_query = Some(Query { at: Instant::now(), succeeded });
+        !succeeded || is_known()
     }
 }

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::{Events, Services};
-use chord_protocol::{Circle, Id};
+use chord_protocol::{Id, IdSpace};
 use opentelemetry::metrics::Meter;
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::registry_service_server::{RegistryService, RegistryServiceServer};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use super::refusal::status_with_reason;
-use super::{course, locked};
-use crate::directory::{Directory, RegistrationError};
+use super::error::status_with_reason;
+use super::{compat, locked};
+use crate::node_table::{NodeTable, RegistrationError};
 use crate::wire;
 
 const MESSAGE_LIMIT: usize = 16 << 10;
@@ -25,23 +25,23 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Registry(Arc<Shared>);
 
 struct Shared {
-    circle: Circle,
+    id_space: IdSpace,
     lease: Duration,
     started: Instant,
     events: Events,
-    directory: Mutex<Directory>,
+    table: Mutex<NodeTable>,
 }
 
 impl Registry {
-    pub(crate) fn new(circle: Circle, lease: Duration, events: Events, meter: &Meter) -> Self {
-        let directory = Mutex::new(Directory::new(circle, lease));
-        let shared = Arc::new(Shared { circle, lease, started: Instant::now(), events, directory });
+    pub(crate) fn new(id_space: IdSpace, lease: Duration, events: Events, meter: &Meter) -> Self {
+        let table = Mutex::new(NodeTable::new(id_space, lease));
+        let shared = Arc::new(Shared { id_space, lease, started: Instant::now(), events, table });
         let seen = shared.clone();
         meter
             .u64_observable_gauge("ensemble.chord.registry.nodes")
             .with_description("Registered nodes.")
             .with_callback(move |observer| {
-                observer.observe(locked(&seen.directory).len() as u64, &[]);
+                observer.observe(locked(&seen.table).len() as u64, &[]);
             })
             .build();
         Self(shared)
@@ -50,7 +50,7 @@ impl Registry {
     pub(crate) fn services(&self, services: Services) -> Services {
         services
             .with(RegistryServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT))
-            .with(course::Process::Registry(self.clone()).server())
+            .with(compat::Process::Registry(self.clone()).server())
     }
 
     /// Removes nodes with expired leases. Runs until the process ends.
@@ -67,7 +67,7 @@ impl Registry {
     }
 
     fn expire(&self) {
-        let expired = locked(&self.0.directory).expire(self.now());
+        let expired = locked(&self.0.table).expire(self.now());
         for peer in expired {
             let text =
                 format!("the registration of node {} at {} has expired", peer.id, peer.address);
@@ -75,14 +75,14 @@ impl Registry {
         }
     }
 
-    /// Why a registration was refused: a text for the response, or an error.
-    fn rejection(&self, address: &str, refused: RegistrationError) -> Result<String, Status> {
+    /// Why a registration was rejected: a text for the response, or an error.
+    fn rejection(&self, address: &str, error: RegistrationError) -> Result<String, Status> {
         let taken = |reason, message| Err(status_with_reason(Code::AlreadyExists, reason, message));
-        match refused {
+        match error {
             RegistrationError::Full => {
-                let (bits, room) = (self.0.circle.bits(), locked(&self.0.directory).capacity());
+                let (bits, capacity) = (self.0.id_space.bits(), locked(&self.0.table).capacity());
                 Ok(format!(
-                    "the ring is full: with m = {bits} it has at most {room} nodes; stop another \
+                    "the ring is full: with m = {bits} it has at most {capacity} nodes; stop another \
                      node, or start the registry with a larger m"
                 ))
             }
@@ -110,16 +110,16 @@ impl RegistryService for Registry {
     ) -> Result<Response<pb::RegisterResponse>, Status> {
         let request = request.into_inner();
         let address = wire::address("address", &request.address)?;
-        let id = request.id.map(|id| wire::place("id", id, self.0.circle)).transpose()?;
+        let id = request.id.map(|id| wire::id("id", id, self.0.id_space)).transpose()?;
         self.expire();
         let incarnation = request.incarnation;
         let (registered, new) = {
-            let mut directory = locked(&self.0.directory);
-            let before = directory.len();
-            let registered = directory.register(&address, id, incarnation, self.now());
-            (registered, directory.len() > before)
+            let mut table = locked(&self.0.table);
+            let before = table.len();
+            let registered = table.register(&address, id, incarnation, self.now());
+            (registered, table.len() > before)
         };
-        let bits = self.0.circle.bits();
+        let bits = self.0.id_space.bits();
         let response = match registered {
             Ok(id) => {
                 if new {
@@ -128,8 +128,8 @@ impl RegistryService for Registry {
                 let lease_ms = if incarnation == 0 { 0 } else { self.0.lease.as_millis() as u64 };
                 pb::RegisterResponse { id: Some(id.0), bits, error: String::new(), lease_ms }
             }
-            Err(refused) => {
-                let rejection = self.rejection(&address, refused);
+            Err(error) => {
+                let rejection = self.rejection(&address, error);
                 let reason = rejection.as_ref().map_or_else(Status::message, String::as_str);
                 tracing::warn!(%address, reason, "registration rejected");
                 pb::RegisterResponse { id: None, bits, error: rejection?, lease_ms: 0 }
@@ -144,7 +144,7 @@ impl RegistryService for Registry {
     ) -> Result<Response<pb::DeregisterResponse>, Status> {
         let id = request.into_inner().id;
         self.expire();
-        if !locked(&self.0.directory).deregister(Id(id)) {
+        if !locked(&self.0.table).deregister(Id(id)) {
             return Err(no_node(id));
         }
         self.0.events.tell(&format!("node {id} has left"));
@@ -157,7 +157,7 @@ impl RegistryService for Registry {
     ) -> Result<Response<pb::PopulateFingerTableResponse>, Status> {
         let id = request.into_inner().id;
         self.expire();
-        let neighbours = locked(&self.0.directory).neighbours(Id(id));
+        let neighbours = locked(&self.0.table).neighbours(Id(id));
         let (predecessor, fingers) = neighbours.ok_or_else(|| no_node(id))?;
         Ok(Response::new(pb::PopulateFingerTableResponse {
             predecessor: Some(wire::encode_peer(&predecessor)),
@@ -170,9 +170,9 @@ impl RegistryService for Registry {
         _: Request<pb::GetChordInfoRequest>,
     ) -> Result<Response<pb::GetChordInfoResponse>, Status> {
         self.expire();
-        let directory = locked(&self.0.directory);
-        let nodes = wire::encode_peers(&directory.nodes());
-        Ok(Response::new(pb::GetChordInfoResponse { nodes, bits: self.0.circle.bits() }))
+        let table = locked(&self.0.table);
+        let nodes = wire::encode_peers(&table.nodes());
+        Ok(Response::new(pb::GetChordInfoResponse { nodes, bits: self.0.id_space.bits() }))
     }
 }
 

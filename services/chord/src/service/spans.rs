@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use chassis::telemetry::{Spans, Telemetry};
-use chord_protocol::{Answer, Body, Id, Message, Outcome, Question};
+use chord_protocol::{Body, Id, Message, Outcome, PeerRequest, PeerResponse};
 use opentelemetry::trace::SpanKind;
 use protocol::RequestId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SpanKey {
-    /// A question from this node.
-    Question(Id, RequestId),
+    /// A request from this node.
+    Request(Id, RequestId),
     /// A forwarded lookup that this node began.
     Route(Id, RequestId),
 }
@@ -31,19 +31,19 @@ impl LookupSpans {
 
     /// Starts a span if the message is a request that is traced.
     pub(super) fn on_received(&self, message: &mut Message) {
-        let asks = message.from.id;
+        let sender = message.from.id;
         let (name, key, trace) = match &mut message.body {
-            Body::Question { request_id, question: Question::Step { trace, .. } } => {
-                ("chord step", SpanKey::Question(asks, *request_id), trace)
+            Body::Request { request_id, request: PeerRequest::NextHop { trace, .. } } => {
+                ("chord next hop", SpanKey::Request(sender, *request_id), trace)
             }
-            Body::Question { request_id, question: Question::Perform { operation, .. } } => {
-                ("chord perform", SpanKey::Question(asks, *request_id), &mut operation.trace)
+            Body::Request { request_id, request: PeerRequest::Execute { operation, .. } } => {
+                ("chord execute", SpanKey::Request(sender, *request_id), &mut operation.trace)
             }
             Body::Route(route) => {
                 let key = SpanKey::Route(route.origin.id, route.request_id);
                 ("chord route", key, &mut route.operation.trace)
             }
-            Body::Question { .. } | Body::Answer { .. } | Body::Routed { .. } | Body::Count(_) => {
+            Body::Request { .. } | Body::Response { .. } | Body::Routed { .. } | Body::Count(_) => {
                 return;
             }
         };
@@ -54,27 +54,27 @@ impl LookupSpans {
         }
     }
 
-    /// Ends the span that an outgoing message answers.
+    /// Ends the span that an outgoing message responds to.
     pub(super) fn on_sent(&self, message: &Message) {
         if !self.telemetry.traces() {
             return;
         }
         let (key, outcome) = match &message.body {
-            Body::Answer { request_id, answer: Answer::Stepped(_) } => {
-                (SpanKey::Question(message.to.id, *request_id), None)
+            Body::Response { request_id, response: PeerResponse::NextHop(_) } => {
+                (SpanKey::Request(message.to.id, *request_id), None)
             }
-            Body::Answer { request_id, answer: Answer::Performed(outcome) } => {
-                (SpanKey::Question(message.to.id, *request_id), Some(outcome))
+            Body::Response { request_id, response: PeerResponse::Executed(outcome) } => {
+                (SpanKey::Request(message.to.id, *request_id), Some(outcome))
             }
             Body::Route(route) => (SpanKey::Route(route.origin.id, route.request_id), None),
             Body::Routed { request_id, outcome, .. } => {
                 (SpanKey::Route(message.to.id, *request_id), Some(outcome))
             }
-            Body::Question { .. } | Body::Answer { .. } | Body::Count(_) => return,
+            Body::Request { .. } | Body::Response { .. } | Body::Count(_) => return,
         };
         self.spans.end(key, |span| {
-            if let Some(Outcome::Declined(reason)) = outcome {
-                span.fail(format!("declined: {reason:?}"));
+            if let Some(Outcome::Rejected(reason)) = outcome {
+                span.fail(format!("rejected: {reason:?}"));
             }
         });
     }

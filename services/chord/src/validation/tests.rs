@@ -1,134 +1,139 @@
-use chord_protocol::{Circle, Interval, Listing, MemberCount, Route, WriteId};
+use chord_protocol::{IdSpace, Interval, Listing, MemberCount, Route, WriteId};
 use protocol::{RequestId, Trace};
 
 use super::*;
-use crate::identity::Identity;
+use crate::id_scheme::IdScheme;
 
-const TICKET: RequestId = RequestId(1);
+const REQUEST_ID: RequestId = RequestId(1);
 
-fn ring(bits: u32, identity: Identity) -> Ring {
-    Ring { name: "test".into(), circle: Circle::new(bits), identity }
+fn ring(bits: u32, id_scheme: IdScheme) -> RingConfig {
+    RingConfig { name: "test".into(), id_space: IdSpace::new(bits), id_scheme }
 }
 
 fn peer(id: u64) -> Peer {
     Peer { id: Id(id), address: "a:1".into() }
 }
 
-fn check(body: Body) -> Checked {
+fn check(body: Body) -> Validation {
     let message = Message { from: peer(3), to: peer(1), body };
-    ring(5, Identity::Registry).check(NodeId(3), &message)
+    ring(5, IdScheme::Registry).check(NodeId(3), &message)
 }
 
-fn question(question: Question) -> Checked {
-    check(Body::Question { request_id: TICKET, question })
+fn request(request: PeerRequest) -> Validation {
+    check(Body::Request { request_id: REQUEST_ID, request })
 }
 
-fn answer(answer: Answer) -> Checked {
-    check(Body::Answer { request_id: TICKET, answer })
+fn response(response: PeerResponse) -> Validation {
+    check(Body::Response { request_id: REQUEST_ID, response })
 }
 
-fn stamp(version: u64, origin: u64) -> Stamp {
-    Stamp { version, write: WriteId { origin: Id(origin), request_id: TICKET } }
+fn version(counter: u64, origin: u64) -> Version {
+    Version { counter, write: WriteId { origin: Id(origin), request_id: REQUEST_ID } }
 }
 
 /// The key A has the id 2 if m is 5.
 fn item(value: usize) -> Item {
     let content = Content::Value(vec![7; value].into());
-    Item { id: Id(2), key: "A".into(), stamp: stamp(1, 31), content }
+    Item { id: Id(2), key: "A".into(), version: version(1, 31), content }
 }
 
-fn perform(id: u64, key: &'static str, action: Action) -> Checked {
+fn execute(id: u64, key: &'static str, action: Action) -> Validation {
     let (id, key, trace) = (Id(id), key.into(), Trace::default());
-    let write = WriteId { origin: Id(1), request_id: TICKET };
-    question(Question::Perform { write, operation: Operation { id, key, action, trace } })
+    let write = WriteId { origin: Id(1), request_id: REQUEST_ID };
+    request(PeerRequest::Execute { write, operation: Operation { id, key, action, trace } })
 }
 
 #[test]
 fn ids_must_be_on_the_circle() {
-    let wrong = Err("an id is not on the circle");
-    for (id, expected) in [(31, Ok(())), (32, wrong), (u64::MAX, wrong)] {
-        let step = |avoid| Question::Step { id: Id(1), avoid, trace: Trace::default() };
-        assert_eq!(question(step(vec![Id(1), Id(id)])), expected);
-        assert_eq!(perform(id, "", Action::Locate), expected);
+    let invalid = Err("an id is not on the circle");
+    for (id, expected) in [(31, Ok(())), (32, invalid), (u64::MAX, invalid)] {
+        let step = |excluded| PeerRequest::NextHop { id: Id(1), excluded, trace: Trace::default() };
+        assert_eq!(request(step(vec![Id(1), Id(id)])), expected);
+        assert_eq!(execute(id, "", Action::Locate), expected);
         let interval = Interval::new(Id(1), Id(id));
         let fingerprint = Fingerprint::default();
-        assert_eq!(question(Question::Compare { interval, fingerprint }), expected);
+        assert_eq!(request(PeerRequest::Compare { interval, fingerprint }), expected);
         let successors = vec![peer(1), peer(id)];
-        assert_eq!(question(Question::Leave { predecessor: None, successors }), expected);
-        assert_eq!(answer(Answer::Stepped(Some((peer(id), Reason::Entry)))), expected);
-        let not_mine = Outcome::Declined(Decline::NotMine(peer(id)));
-        assert_eq!(answer(Answer::Performed(not_mine)), expected);
-        let item = Item { stamp: stamp(1, id), ..item(1) };
-        assert_eq!(question(Question::Keep(vec![item])), expected);
+        assert_eq!(request(PeerRequest::Leave { predecessor: None, successors }), expected);
+        assert_eq!(response(PeerResponse::NextHop(Some((peer(id), Reason::Entry)))), expected);
+        let not_responsible = Outcome::Rejected(Rejection::NotResponsible(peer(id)));
+        assert_eq!(response(PeerResponse::Executed(not_responsible)), expected);
+        let item = Item { version: version(1, id), ..item(1) };
+        assert_eq!(request(PeerRequest::Replicate(vec![item])), expected);
     }
 }
 
 #[test]
 fn ids_must_match_the_address_and_the_key() {
-    let sha1 = ring(64, Identity::Sha1);
+    let sha1 = ring(64, IdScheme::Sha1);
     let from = Peer { id: sha1.node("a:1").unwrap(), address: "a:1".into() };
-    let body = || Body::Question { request_id: TICKET, question: Question::Describe };
+    let body = || Body::Request { request_id: REQUEST_ID, request: PeerRequest::GetInfo };
     let message = |from: &Peer| Message { from: from.clone(), to: peer(1), body: body() };
     assert_eq!(sha1.check(from.node(), &message(&from)), Ok(()));
     assert_eq!(sha1.check(NodeId(3), &message(&from)), Err("it names another sender"));
-    let wrong = sha1.check(NodeId(3), &message(&peer(3)));
-    assert_eq!(wrong, Err("an address belongs to another id"));
+    let invalid = sha1.check(NodeId(3), &message(&peer(3)));
+    assert_eq!(invalid, Err("an address belongs to another id"));
 
-    assert_eq!(perform(2, "A", Action::Find), Ok(()));
-    assert_eq!(perform(3, "A", Action::Find), Err("a key has another id"));
-    assert_eq!(perform(1, "", Action::Find), Err("a key is empty or too long"));
-    let wants = vec![(Id(3), "A".into())];
-    let reconciled = Answer::Reconciled { wants, news: Vec::new(), more: false };
-    assert_eq!(answer(reconciled), Err("a key has another id"));
+    assert_eq!(execute(2, "A", Action::Find), Ok(()));
+    assert_eq!(execute(3, "A", Action::Find), Err("a key has another id"));
+    assert_eq!(execute(1, "", Action::Find), Err("a key is empty or too long"));
+    let missing_keys = vec![(Id(3), "A".into())];
+    let reconciled =
+        PeerResponse::Reconciled { missing_keys, newer_items: Vec::new(), more: false };
+    assert_eq!(response(reconciled), Err("a key has another id"));
 }
 
 #[test]
 fn lengths_are_limited() {
     let long = |length| Key::from(vec![0; length]);
-    let wrong = Err("a value is too long");
-    assert_eq!(perform(2, "A", Action::Save(long(VALUE_LIMIT))), Ok(()));
-    assert_eq!(perform(2, "A", Action::Save(long(VALUE_LIMIT + 1))), wrong);
-    assert_eq!(answer(Answer::Performed(Outcome::Found(long(VALUE_LIMIT + 1)))), wrong);
+    let invalid = Err("a value is too long");
+    assert_eq!(execute(2, "A", Action::Save(long(VALUE_LIMIT))), Ok(()));
+    assert_eq!(execute(2, "A", Action::Save(long(VALUE_LIMIT + 1))), invalid);
+    assert_eq!(response(PeerResponse::Executed(Outcome::Found(long(VALUE_LIMIT + 1)))), invalid);
     let list = |length| Action::List { prefix: long(length), limit: 1 };
-    assert_eq!(perform(1, "", list(KEY_LIMIT)), Ok(()));
-    assert_eq!(perform(1, "", list(KEY_LIMIT + 1)), Err("a prefix is too long"));
-    assert_eq!(question(Question::Keep(vec![item(VALUE_LIMIT)])), Ok(()));
-    let two = |length| question(Question::Keep(vec![item(length), item(0)]));
+    assert_eq!(execute(1, "", list(KEY_LIMIT)), Ok(()));
+    assert_eq!(execute(1, "", list(KEY_LIMIT + 1)), Err("a prefix is too long"));
+    assert_eq!(request(PeerRequest::Replicate(vec![item(VALUE_LIMIT)])), Ok(()));
+    let two = |length| request(PeerRequest::Replicate(vec![item(length), item(0)]));
     assert_eq!(two(ITEMS_BYTES - 2), Ok(()));
     assert_eq!(two(ITEMS_BYTES - 1), Err("the items are too long"));
 
-    let wrong = Err("a list is too long");
+    let invalid = Err("a list is too long");
     let step = |count| {
-        let avoid = vec![Id(1); count];
-        question(Question::Step { id: Id(1), avoid, trace: Trace::default() })
+        let excluded = vec![Id(1); count];
+        request(PeerRequest::NextHop { id: Id(1), excluded, trace: Trace::default() })
     };
-    assert_eq!((step(AVOID_LIMIT), step(AVOID_LIMIT + 1)), (Ok(()), wrong));
-    let take_over = |count| question(Question::TakeOver(vec![peer(1); count]));
-    assert_eq!((take_over(REPLICAS_LIMIT), take_over(REPLICAS_LIMIT + 1)), (Ok(()), wrong));
-    let parts =
-        |count, part| answer(Answer::Compared(Some(vec![(part, Fingerprint::default()); count])));
-    assert_eq!((parts(PARTS_LIMIT, 0), parts(PARTS_LIMIT + 1, 0)), (Ok(()), wrong));
-    assert_eq!(parts(1, PARTS_LIMIT as u32), Err("there is no such part of the circle"));
+    assert_eq!((step(EXCLUDED_LIMIT), step(EXCLUDED_LIMIT + 1)), (Ok(()), invalid));
+    let prepare_leave = |count| request(PeerRequest::PrepareLeave(vec![peer(1); count]));
+    assert_eq!(
+        (prepare_leave(REPLICAS_LIMIT), prepare_leave(REPLICAS_LIMIT + 1)),
+        (Ok(()), invalid)
+    );
+    let buckets = |count, bucket| {
+        response(PeerResponse::Compared(Some(vec![(bucket, Fingerprint::default()); count])))
+    };
+    assert_eq!((buckets(BUCKETS_LIMIT, 0), buckets(BUCKETS_LIMIT + 1, 0)), (Ok(()), invalid));
+    assert_eq!(buckets(1, BUCKETS_LIMIT as u32), Err("there is no such bucket"));
     let listed = |count| {
         let listing = Listing { keys: vec![(Id(2), "A".into()); count], next: None };
-        answer(Answer::Performed(Outcome::Listed(listing)))
+        response(PeerResponse::Executed(Outcome::Listed(listing)))
     };
-    assert_eq!((listed(PAGE_STAMPS), listed(PAGE_STAMPS + 1)), (Ok(()), wrong));
+    assert_eq!((listed(PAGE_KEYS), listed(PAGE_KEYS + 1)), (Ok(()), invalid));
     let route = |count, reason| {
-        let hop = Hop { peer: peer(1), reason, took: None, answered: true };
+        let hop = Hop { peer: peer(1), reason, latency: None, responded: true };
         let (id, key, trace) = (Id(1), Key::default(), Trace::default());
         let operation = Operation { id, key, action: Action::Locate, trace };
         let path = vec![hop; count];
         check(Body::Route(Route {
             origin: peer(1),
-            request_id: TICKET,
+            request_id: REQUEST_ID,
             operation,
             last: false,
             path,
         }))
     };
     assert_eq!(route(HOPS_LIMIT, Reason::Finger(4)), Ok(()));
-    assert_eq!(route(HOPS_LIMIT + 1, Reason::Entry), wrong);
+    assert_eq!(route(HOPS_LIMIT + 1, Reason::Entry), invalid);
     for reason in [Reason::Finger(5), Reason::Successor(REPLICAS_LIMIT as u32)] {
         assert_eq!(route(1, reason), Err("there is no such finger or successor"));
     }
@@ -136,19 +141,19 @@ fn lengths_are_limited() {
 
 #[test]
 fn counters_are_limited() {
-    let count = |nodes, walked, total| {
+    let count = |nodes, distance, total| {
         check(Body::Count(MemberCount {
             origin: peer(1),
-            request_id: TICKET,
+            request_id: REQUEST_ID,
             nodes,
-            walked,
+            distance,
             total,
         }))
     };
-    let wrong = Err("a counter is too large");
+    let invalid = Err("a counter is too large");
     assert_eq!(count(1, 32, Some(1)), Ok(()));
     assert_eq!(count(1, 33, None), Err("a distance is longer than the circle"));
-    assert_eq!((count(1 << 63, 1, None), count(1, 1, Some(1 << 63))), (wrong, wrong));
-    let item = Item { stamp: stamp(1 << 63, 1), ..item(1) };
-    assert_eq!(question(Question::Keep(vec![item])), wrong);
+    assert_eq!((count(1 << 63, 1, None), count(1, 1, Some(1 << 63))), (invalid, invalid));
+    let item = Item { version: version(1 << 63, 1), ..item(1) };
+    assert_eq!(request(PeerRequest::Replicate(vec![item])), invalid);
 }

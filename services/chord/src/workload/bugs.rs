@@ -1,12 +1,12 @@
-//! The rules of Chord that `ensemble test chord --bug NAME` breaks in the simulator.
+//! The bugs that `ensemble test chord --bug NAME` injects in the simulator.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Answer, Body, Chord, Circle, Config, Event, Id, Key, Message, Mode, Notification,
-    Operation, Outcome as Done, Peer, Refusal, Request,
+    Action, Body, Chord, Config, Event, Id, IdSpace, Key, Message, Mode, Notification, Operation,
+    OperationError, Outcome as ChordOutcome, Peer, PeerResponse, Request,
 };
 use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
 use protocol::{Input, NodeId, RequestId, Trace};
@@ -18,26 +18,33 @@ use super::value;
 
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
-        name: "answer-before-copies",
-        about: "A node confirms a save before another node has a copy",
-        run: |seed| simulate::<Ring<1>>(seed, Mutation::default()),
+        name: "ack-before-replication",
+        about: "A node acknowledges a save before it is replicated",
+        run: |seed| simulate::<RingModel<1>>(seed, Mutation::default()),
     },
     InjectedBug {
-        name: "trust-copies",
-        about: "A restarted node does not compare its keys with the copies of the others",
-        run: |seed| simulate::<Ring>(seed, Mutation { input: trust_copies, ..Mutation::default() }),
+        name: "skip-anti-entropy",
+        about: "A restarted node does not compare its keys with the other replicas",
+        run: |seed| {
+            simulate::<RingModel>(
+                seed,
+                Mutation { input: skip_anti_entropy, ..Mutation::default() },
+            )
+        },
     },
     InjectedBug {
-        name: "disagree-on-places",
-        about: "Each node has another rule for the place of a key on the ring",
-        run: |seed| simulate::<Ring>(seed, Mutation { input: shift_key, ..Mutation::default() }),
+        name: "inconsistent-key-hash",
+        about: "Each node hashes a key to a different id",
+        run: |seed| {
+            simulate::<RingModel>(seed, Mutation { input: shift_key, ..Mutation::default() })
+        },
     },
 ];
 
-/// Lets copies appear to be the same.
-fn trust_copies(_: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
-    if let Input::Message(_, Message { body: Body::Answer { answer, .. }, .. }) = &mut input
-        && let Answer::Compared(difference) = answer
+/// Makes every comparison of replicas report no difference.
+fn skip_anti_entropy(_: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
+    if let Input::Message(_, Message { body: Body::Response { response, .. }, .. }) = &mut input
+        && let PeerResponse::Compared(difference) = response
     {
         *difference = None;
     }
@@ -45,16 +52,16 @@ fn trust_copies(_: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
 }
 
 fn shift_key(chord: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
-    if let Input::Request(Request::Perform(_, operation, ..)) = &mut input {
-        operation.id = circle().after(operation.id, chord.me().id.0);
+    if let Input::Request(Request::Execute(_, operation, ..)) = &mut input {
+        operation.id = id_space().after(operation.id, chord.me().id.0);
     }
     Some(input)
 }
 
 const BITS: u32 = 4;
 
-fn circle() -> Circle {
-    Circle::new(BITS)
+fn id_space() -> IdSpace {
+    IdSpace::new(BITS)
 }
 
 thread_local! {
@@ -62,12 +69,12 @@ thread_local! {
     static HAS_RING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A ring and its clients in the simulator. Each key is on `COPIES` nodes.
-struct Ring<const COPIES: usize = 3> {
+/// A ring and its clients in the simulator. Each key is on `REPLICAS` nodes.
+struct RingModel<const REPLICAS: usize = 3> {
     keys: Vec<String>,
 }
 
-impl<const COPIES: usize> Default for Ring<COPIES> {
+impl<const REPLICAS: usize> Default for RingModel<REPLICAS> {
     fn default() -> Self {
         HAS_RING.set(false);
         Self { keys: Vec::new() }
@@ -78,16 +85,16 @@ fn peer(id: u64) -> Peer {
     Peer { id: Id(id), address: format!("n{id}:50081").into() }
 }
 
-/// Where the key with this number is on the ring.
-fn place(number: usize) -> Id {
-    circle().after(Id(0), 7 * number as u64)
+/// The id of the key with this number.
+fn key_id(number: usize) -> Id {
+    id_space().after(Id(0), 7 * number as u64)
 }
 
 fn bytes(text: &str) -> Key {
     text.as_bytes().to_vec().into()
 }
 
-impl<const COPIES: usize> Model for Ring<COPIES> {
+impl<const REPLICAS: usize> Model for RingModel<REPLICAS> {
     type Protocol = Chord;
 
     const NODES: u64 = 5;
@@ -96,14 +103,14 @@ impl<const COPIES: usize> Model for Ring<COPIES> {
 
     fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Chord {
         let config = Config {
-            replicas: COPIES,
-            stabilise: Duration::from_millis(50),
-            patience: Duration::from_millis(250),
-            // Cuts and crashes are short. Nodes wait for their end, because keys may be lost while
-            // the parts of a divided ring serve them.
-            strikes: u32::MAX,
-            founds_after: None,
-            ..Config::of(peer(me.0), BITS)
+            replicas: REPLICAS,
+            stabilize_interval: Duration::from_millis(50),
+            rpc_timeout: Duration::from_millis(250),
+            // Partitions and crashes are short, so no node is ever suspected. Otherwise keys could
+            // be lost while the parts of a partitioned ring serve them.
+            max_timeouts: u32::MAX,
+            create_after: None,
+            ..Config::new(peer(me.0), BITS)
         };
         // The first node starts the ring, and joins it after a restart.
         let others = if HAS_RING.replace(true) { Self::NODES } else { 0 };
@@ -112,33 +119,33 @@ impl<const COPIES: usize> Model for Ring<COPIES> {
 
     fn request(&mut self, request_id: RequestId, _: &mut StdRng) -> (&'static str, Value, Request) {
         let name = format!("k{}", self.keys.len());
-        let (id, key) = (place(self.keys.len()), bytes(&name));
+        let (id, key) = (key_id(self.keys.len()), bytes(&name));
         let action = Action::Save(bytes(&value(&name)));
         let operation = Operation { id, key, action, trace: Trace::default() };
         let input = json!({ "key": name });
         self.keys.push(name);
         let deadline = Duration::from_millis(500);
-        ("save", input, Request::Perform(request_id, operation, Mode::Iterative, deadline))
+        ("save", input, Request::Execute(request_id, operation, Mode::Iterative, deadline))
     }
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
-        let Notification::Performed(request_id, outcome) = notification else { return None };
+        let Notification::Completed(request_id, outcome) = notification else { return None };
         let outcome = match outcome {
-            Ok(done) => Outcome::Answered(json!({ "saved": done.outcome == Done::Saved })),
-            Err(Refusal::Unknown) => Outcome::Unknown("no answer in time".to_owned()),
-            Err(refusal) => Outcome::Failed(format!("{refusal:?}")),
+            Ok(done) => Outcome::Answered(json!({ "saved": done.outcome == ChordOutcome::Saved })),
+            Err(OperationError::Unknown) => Outcome::Unknown("no response in time".to_owned()),
+            Err(error) => Outcome::Failed(format!("{error:?}")),
         };
         Some((*request_id, outcome))
     }
 
-    /// Reads the keys for which this node answers.
+    /// Reads the keys that this node serves.
     fn read(&self, _: NodeId, chord: &Chord) -> Vec<(&'static str, Value, Value)> {
         let keys = self.keys.iter().enumerate();
         let own = keys.filter(|(number, _)| {
-            chord.ready().is_some_and(|own| own.contains(place(*number), circle()))
+            chord.ready().is_some_and(|own| own.contains(key_id(*number), id_space()))
         });
         let read = own.map(|(number, name)| {
-            let found = chord.value(place(number), &bytes(name));
+            let found = chord.value(key_id(number), &bytes(name));
             let found = found.map(|value| String::from_utf8_lossy(value));
             ("read", json!({ "key": name }), json!({ "found": found }))
         });
@@ -148,14 +155,14 @@ impl<const COPIES: usize> Model for Ring<COPIES> {
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
         let Notification::Event(event) = notification else { return None };
         match event {
-            Event::Founded => Some(format!("{node} starts a ring")),
-            Event::Successor(peer) => Some(format!("{node} is followed by {peer:?}")),
-            Event::Suspected(peer) => Some(format!("{node} takes {peer:?} for dead")),
+            Event::RingCreated => Some(format!("{node} creates a ring")),
+            Event::Successor(peer) => Some(format!("{node} has the successor {peer:?}")),
+            Event::Suspected(peer) => Some(format!("{node} suspects {peer:?}")),
             Event::Predecessor(_)
-            | Event::Returned(_)
+            | Event::SuspicionCleared(_)
             | Event::Ready(_)
             | Event::Counted(_)
-            | Event::Astray => None,
+            | Event::OffRing => None,
         }
     }
 }
@@ -166,13 +173,13 @@ mod tests {
     use crate::WORKLOAD;
 
     #[test]
-    fn every_flaw_is_caught() {
+    fn every_injected_bug_is_caught() {
         fault_test::assert_bugs_are_caught(&WORKLOAD, 1_000);
     }
 
     #[test]
-    fn algorithm_without_a_flaw_is_not_blamed() {
-        let run = |seed| simulate::<Ring>(seed, Mutation::default());
+    fn algorithm_without_a_bug_passes() {
+        let run = |seed| simulate::<RingModel>(seed, Mutation::default());
         let finding = fault_test::find(&WORKLOAD, run, 0, 30);
         assert!(finding.is_none(), "{finding:?}");
     }

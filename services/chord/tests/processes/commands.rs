@@ -3,11 +3,11 @@
 use serde_json::json;
 use testing::commands::Shell;
 
-use crate::ring::Ring;
+use crate::ring::TestRing;
 
 #[tokio::test]
 async fn values_are_limited_and_keys_are_listed_by_their_ids() {
-    let ring = Ring::of(5, 2).await;
+    let ring = TestRing::of(5, 2).await;
     let shell = ring.shell();
     shell.succeed("save Kazan --file Cargo.toml").await;
     let found = &shell.succeed("find Kazan").await.json[0];
@@ -26,7 +26,7 @@ async fn values_are_limited_and_keys_are_listed_by_their_ids() {
 
 #[tokio::test]
 async fn lookups_show_the_responsible_node_and_their_path() {
-    let ring = Ring::of(5, 2).await;
+    let ring = TestRing::of(5, 2).await;
     let shell = Shell::new(&chord::COMMANDS, &[ring.addresses[&1].clone()]);
     let other = &ring.addresses[&2];
     let located = format!("Node 26 at {other} is responsible for 25");
@@ -34,22 +34,22 @@ async fn lookups_show_the_responsible_node_and_their_path() {
     let moscow = shell.succeed("locate --key Moscow --path").await;
     let rows = moscow.text.lines().collect::<Vec<_>>();
     assert_eq!(rows[..2], [&format!("{located}, key Moscow"), ""]);
-    assert!(rows[3].starts_with("1    24 ") && rows[3].contains("asked first"), "{rows:#?}");
+    assert!(rows[3].starts_with("1    24 ") && rows[3].contains("entry node"), "{rows:#?}");
     assert!(rows[4].contains(" responsible ") && rows[4].ends_with(" ms"), "{rows:#?}");
     // The console draws these fields.
     let hop = &moscow.json[0]["path"][1];
     assert_eq!(
-        [&hop["id"], &hop["address"], &hop["answered"]],
+        [&hop["id"], &hop["address"], &hop["responded"]],
         [&json!(26), &json!(other), &json!(true)]
     );
-    assert!(hop["took_us"].is_u64() && hop["reason"] == "responsible", "{hop}");
+    assert!(hop["latency_us"].is_u64() && hop["reason"] == "responsible", "{hop}");
     let error = shell.fail("locate 32", 1).await;
     assert!(error.starts_with("locate 32: id: 32; ids have 5 bits"), "{error}");
 }
 
 #[tokio::test]
 async fn nodes_are_shown_selected_and_stopped() {
-    let mut ring = Ring::of(5, 6).await;
+    let mut ring = TestRing::of(5, 6).await;
     let (registry, _) = ring.registry.clone().unwrap();
     let address = |number: usize| ring.addresses[&number].clone();
     let listed = |nodes: &[(u64, usize)]| {
@@ -58,9 +58,9 @@ async fn nodes_are_shown_selected_and_stopped() {
     let shell = Shell::new(&chord::COMMANDS, &[address(1)]);
     let registered = listed(&[(24, 1), (26, 2), (2, 3), (16, 4), (31, 5), (25, 6)]);
     assert_eq!(shell.succeed("info").await.text, registered);
-    // The original client connects to the registry or to a node.
-    let original = Shell::new(&chord::COMMANDS, std::slice::from_ref(&registry));
-    assert_eq!(original.succeed("get_info").await.text, registered);
+    // The legacy client connects to the registry or to a node.
+    let legacy = Shell::new(&chord::COMMANDS, std::slice::from_ref(&registry));
+    assert_eq!(legacy.succeed("get_info").await.text, registered);
     let expected = format!(
         "node {}predecessor {}finger table:\n{}",
         listed(&[(24, 1)]),
@@ -86,7 +86,7 @@ async fn nodes_are_shown_selected_and_stopped() {
     ring.kill(4);
     let shown = shell.succeed("ring").await.text;
     assert!(shown.contains('○') && shown.contains("refused"), "{shown}");
-    ring.registrar = None;
+    ring.registry_process = None;
     assert_eq!(shell.succeed("info").await.text, others);
     ring.kill(1);
     assert!(shell.fail("ring", 1).await.contains("refused"), "the shell knows no other node");

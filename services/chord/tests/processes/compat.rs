@@ -1,4 +1,5 @@
-//! Compatibility with the exercise document: its arguments, output, ids and requests.
+//! Compatibility with the course document (see `docs/origin.md`): its arguments, output, ids and
+//! requests.
 
 use std::process::Command;
 
@@ -10,7 +11,7 @@ use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
 use testing::bench::process::Process;
 use testing::process::free_address;
 
-use crate::ring::{NODE, PATIENCE, REGISTRY, Ring, Variables, until};
+use crate::ring::{NODE, REGISTRY, TIMEOUT, TestRing, Variables, until};
 
 const LINES: [&str; 6] = [
     "assigned node_id=24, successor_id=24, predecessor_id=24",
@@ -23,12 +24,12 @@ const LINES: [&str; 6] = [
 const IDS: [u64; 6] = [24, 26, 2, 16, 31, 25];
 
 #[tokio::test]
-async fn ring_of_six_matches_the_document() {
-    let mut ring = Ring::with_registry(5, Variables::new()).await;
+async fn ring_of_six_matches_the_course_document() {
+    let mut ring = TestRing::with_registry(5, Variables::new()).await;
     for (number, expected) in (1..).zip(LINES) {
         ring.run(number);
         assert_eq!(ring.assigned(number).await, expected);
-        ring.settled().await;
+        ring.wait_until_stable().await;
     }
     assert_eq!(ring.registered().await.unwrap(), IDS);
     // The nodes and the registry have the same finger tables.
@@ -36,7 +37,7 @@ async fn ring_of_six_matches_the_document() {
     for (number, id) in (1..).zip(IDS) {
         let request = pb::PopulateFingerTableRequest { id };
         let known = registry.populate_finger_table(request).await.unwrap().into_inner();
-        let connecting = Connector::new(None).connect(&ring.addresses[&number], PATIENCE).await;
+        let connecting = Connector::new(None).connect(&ring.addresses[&number], TIMEOUT).await;
         let mut node = NodeServiceClient::new(connecting.unwrap());
         let found = node.get_finger_table(pb::GetFingerTableRequest {}).await.unwrap();
         assert_eq!(found.into_inner().fingers, known.fingers, "{id}");
@@ -56,15 +57,15 @@ async fn ring_of_six_matches_the_document() {
         ("remove Moscow", 0, "True, Moscow is removed from node 25\n"),
         ("find Moscow", 3, "False, Moscow does not exist in node 25\n"),
     ] {
-        let answers = shell.run(command).await;
-        let actual = answers.failure.map_or(0, |failure| failure.code);
-        assert_eq!((actual, &*answers.text), (code, expected), "{command}");
+        let responses = shell.run(command).await;
+        let actual = responses.failure.map_or(0, |failure| failure.code);
+        assert_eq!((actual, &*responses.text), (code, expected), "{command}");
     }
 }
 
-/// `Registry 127.0.0.1:5000 5`, and `Node 127.0.0.1:5000 127.0.0.1:5001`.
+/// `Registry 127.0.0.1:5000 5`, and `NodeClient 127.0.0.1:5000 127.0.0.1:5001`.
 #[tokio::test]
-async fn processes_accept_the_documents_arguments() {
+async fn processes_accept_the_legacy_arguments() {
     let (registry, node) = (free_address(), free_address());
     let start = |binary: &str, arguments: [&str; 2]| {
         let mut command = Command::new(binary);
@@ -81,10 +82,10 @@ async fn processes_accept_the_documents_arguments() {
 }
 
 #[tokio::test]
-async fn client_of_the_course_is_served() {
-    let ring = Ring::of(5, 2).await;
+async fn legacy_client_is_served() {
+    let ring = TestRing::of(5, 2).await;
     let connect = async |address: &str| {
-        ChordServicesClient::new(Connector::new(None).connect(address, PATIENCE).await.unwrap())
+        ChordServicesClient::new(Connector::new(None).connect(address, TIMEOUT).await.unwrap())
     };
     let pairs = [(24, 1), (26, 2)].map(|(id, at)| format!("({id}, {})", ring.addresses[&at]));
     let mut registry = connect(&ring.registry.as_ref().unwrap().0).await;

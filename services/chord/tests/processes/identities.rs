@@ -1,5 +1,5 @@
-//! Each node has its own address and id. Whoever uses those of another one is rejected, or replaces
-//! it if it is the same node after a restart.
+//! Each node has its own address and id. A process that uses those of another node is rejected,
+//! unless it is that node after a restart.
 
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::peers::v1::Introduction;
@@ -7,47 +7,47 @@ use testing::peers::rejection;
 use testing::process::{Process, free_address};
 use tonic::Code;
 
-use crate::ring::{LEASE_MS, NODE, PATIENCE, Ring, until};
+use crate::ring::{LEASE_MS, NODE, TIMEOUT, TestRing, until};
 
 #[tokio::test]
 async fn full_ring_rejects_another_node() {
-    let mut ring = Ring::of(1, 2).await;
+    let mut ring = TestRing::of(1, 2).await;
     ring.run(3);
     let (is_success, log) = ring.ended(3).await;
     assert!(!is_success && log.contains("the ring is full: with m = 1 it has at most 2"), "{log}");
-    // The document's client gets the errors in the response.
+    // A legacy client gets the errors in the response.
     let (mut registry, member) = (ring.registry_client().await, ring.addresses[&1].clone());
     for (address, reason) in [
         ("127.0.0.1:1", "start the registry with a larger m"),
         (&*member, "is already registered as node"),
     ] {
         let request = pb::RegisterRequest { address: address.into(), ..<_>::default() };
-        let answer = registry.register(request).await.unwrap().into_inner();
-        assert!(answer.id.is_none() && answer.error.contains(reason), "{answer:?}");
+        let response = registry.register(request).await.unwrap().into_inner();
+        assert!(response.id.is_none() && response.error.contains(reason), "{response:?}");
     }
 }
 
 #[tokio::test]
 async fn only_one_process_has_an_address() {
-    let ring = Ring::of(8, 2).await;
-    let log = Process::start(NODE, ring.variables(1)).refused(PATIENCE).await;
+    let ring = TestRing::of(8, 2).await;
+    let log = Process::start(NODE, ring.variables(1)).refused(TIMEOUT).await;
     // A registration would have taken the id from the first process.
     assert!(log.contains("another process uses this port") && !log.contains("registered"), "{log}");
     // On another host, the address may be free.
     let (address, id) = (ring.addresses[&1].clone(), ring.state(1).await.node.id);
     let again = pb::RegisterRequest { address: address.clone(), id: None, incarnation: 7 };
-    let answer = ring.registry_client().await.register(again).await.unwrap().into_inner();
-    assert_eq!((answer.id, answer.lease_ms), (Some(id.0), LEASE_MS));
-    ring.logged(1, &format!("another process at {address} is now node {id}")).await;
+    let response = ring.registry_client().await.register(again).await.unwrap().into_inner();
+    assert_eq!((response.id, response.lease_ms), (Some(id.0), LEASE_MS));
+    ring.wait_for_log(1, &format!("another process at {address} is now node {id}")).await;
     // The node continues, and registers again when the lease of the other process has expired.
-    ring.logged(1, "the registry answers again").await;
+    ring.wait_for_log(1, "the registry responds again").await;
 }
 
 #[tokio::test]
 async fn false_identity_is_rejected() {
-    let mut without = Ring::without_registry(2);
+    let mut without = TestRing::without_registry(2);
     without.grow(2).await;
-    let with = Ring::of(8, 2).await;
+    let with = TestRing::of(8, 2).await;
     for (ring, cluster) in [(&with, "ensemble/8/registry"), (&without, "ensemble/64/sha1")] {
         let (one, two) = (ring.state(1).await.node, ring.state(2).await.node);
         let node = |node: u64, address: &str| Introduction {
@@ -64,20 +64,20 @@ async fn false_identity_is_rejected() {
         };
         // The address of another node with a new id, the id of another node with a new address, and
         // the id of the node itself.
-        for stranger in [
+        for impostor in [
             node(two.id.0 ^ 1, &two.address),
             node(two.id.0, &free_address()),
             node(one.id.0, &one.address),
         ] {
-            let reason = rejection(&one.address, &stranger).await;
-            assert!(["FALSE_ID", "OTHER_IDENTITY"].contains(&&*reason), "{stranger:?}: {reason}");
+            let reason = rejection(&one.address, &impostor).await;
+            assert!(["FALSE_ID", "OTHER_IDENTITY"].contains(&&*reason), "{impostor:?}: {reason}");
         }
     }
 }
 
 #[tokio::test]
 async fn new_node_at_an_old_address_is_not_confused_with_the_old_one() {
-    let mut ring = Ring::of(16, 3).await;
+    let mut ring = TestRing::of(16, 3).await;
     let keys = ring.fill().await;
     let before = ring.state(2).await.node;
     ring.kill(2);
@@ -87,14 +87,14 @@ async fn new_node_at_an_old_address_is_not_confused_with_the_old_one() {
     registry.deregister(request).await.unwrap();
     assert_eq!(registry.deregister(request).await.unwrap_err().code(), Code::NotFound);
     ring.run(2);
-    ring.settled().await;
+    ring.wait_until_stable().await;
     let after = ring.state(2).await.node;
     assert!(after.address == before.address && after.id != before.id, "{after:?}");
-    ring.finds_all(&keys).await;
+    ring.assert_all_found(&keys).await;
     until(async || {
         for number in [1, 3] {
-            let lost = ring.state(number).await.lost;
-            if lost.contains(&before) {
+            let suspected = ring.state(number).await.suspected;
+            if suspected.contains(&before) {
                 return Err(format!("{number} still looks for {before:?}"));
             }
         }

@@ -9,24 +9,24 @@ use proto::ensemble::chord::v1 as pb;
 use rustix::process::Signal;
 use testing::process::{Process, free_address};
 
-use crate::ring::{NODE, PATIENCE, Ring, Variables, until};
+use crate::ring::{NODE, TIMEOUT, TestRing, Variables, until};
 
 /// The warning of a node whose successor did not confirm that it has all keys.
-const KEYS_LACK: &str = "may lack some keys";
+const MISSING_KEYS_WARNING: &str = "may lack some keys";
 
 #[tokio::test]
 async fn leaving_node_hands_over_its_keys_and_exits() {
-    let mut ring = Ring::of(8, 3).await;
+    let mut ring = TestRing::of(8, 3).await;
     let keys = ring.fill().await;
-    let left = async |ring: &mut Ring, number: usize, others: usize| {
+    let left = async |ring: &mut TestRing, number: usize, others: usize| {
         let (is_success, log) = ring.ended(number).await;
-        assert!(is_success && !log.contains(KEYS_LACK), "{log}");
+        assert!(is_success && !log.contains(MISSING_KEYS_WARNING), "{log}");
         until(async || match ring.registered().await?.len() {
             count if count == others => Ok(()),
             count => Err(format!("{count} nodes are registered")),
         })
         .await;
-        ring.finds_all(&keys).await;
+        ring.assert_all_found(&keys).await;
     };
     let id = ring.state(1).await.node.id;
     let quit = ring.shell().succeed(&format!("quit {id}")).await.text;
@@ -42,80 +42,81 @@ async fn leaving_node_hands_over_its_keys_and_exits() {
 
 #[tokio::test]
 async fn ring_works_without_its_registry() {
-    let mut ring = Ring::with_registry(8, Variables::new()).await;
-    ring.registrar = None;
+    let mut ring = TestRing::with_registry(8, Variables::new()).await;
+    ring.registry_process = None;
     // A new node waits for the registry, and can be stopped meanwhile.
     for number in [1, 4] {
         ring.run(number);
-        ring.logged(number, "cannot register yet; retrying").await;
+        ring.wait_for_log(number, "cannot register yet; retrying").await;
     }
     ring.nodes[&4].signal(Signal::TERM);
     assert!(ring.ended(4).await.0);
     ring.run_registry().await;
     ring.run(2);
     ring.run(3);
-    ring.settled().await;
+    ring.wait_until_stable().await;
     let (keys, before, client) = (ring.fill().await, ring.state(3).await.node, ring.client(2));
     client.find(b"key-0", None).await.unwrap();
-    ring.registrar = None;
-    ring.logged(1, "the registry does not answer; continuing without it").await;
+    ring.registry_process = None;
+    ring.wait_for_log(1, "the registry does not respond; continuing without it").await;
     assert!(!ring.state(1).await.registered);
     ring.kill(2);
-    ring.finds_all(&keys).await;
+    ring.assert_all_found(&keys).await;
     ring.run_registry().await;
     for number in [1, 3] {
-        ring.logged(number, "the registry answers again").await;
+        ring.wait_for_log(number, "the registry responds again").await;
     }
     assert!(ring.registered().await.unwrap().contains(&before.id.0), "it keeps its id");
     ring.run(2);
-    ring.settled().await;
-    ring.finds_all(&keys).await;
+    ring.wait_until_stable().await;
+    ring.assert_all_found(&keys).await;
     client.find(b"key-0", None).await.expect("it reconnects to the new process");
 }
 
 #[tokio::test]
 async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
-    let mut ring = Ring::of(8, 3).await;
+    let mut ring = TestRing::of(8, 3).await;
     let keys = ring.fill().await;
     let id = ring.state(1).await.node.id.0;
     let mut registry = ring.registry_client().await;
     // The registry gives its id to another node.
-    let stranger = pb::RegisterRequest { address: free_address(), id: Some(id), incarnation: 9 };
-    while registry.register(stranger.clone()).await.is_err() {
+    let impostor = pb::RegisterRequest { address: free_address(), id: Some(id), incarnation: 9 };
+    while registry.register(impostor.clone()).await.is_err() {
         // Repeat until the registration falls between two renewals of the node.
         let _ = registry.deregister(pb::DeregisterRequest { id }).await;
     }
     let (is_success, log) = ring.ended(1).await;
     assert!(!is_success && log.contains("another node has this id now"), "{log}");
-    assert!(log.contains("leaving the ring") && !log.contains(KEYS_LACK), "{log}");
-    ring.finds_all(&keys).await;
+    assert!(log.contains("leaving the ring") && !log.contains(MISSING_KEYS_WARNING), "{log}");
+    ring.assert_all_found(&keys).await;
 }
 
 #[tokio::test]
 async fn joining_node_is_alive_but_not_ready() {
-    let mut ring = Ring::without_registry(2);
+    let mut ring = TestRing::without_registry(2);
     // Node 2 can join only through node 1, which is not running.
-    let start = |ring: &mut Ring, number: usize| {
+    let start = |ring: &mut TestRing, number: usize| {
         let through = ("CHORD_JOIN", ring.addresses[&1].clone());
         let variables = ring.variables(number).into_iter().chain([through]);
         ring.nodes.insert(number, Process::start(NODE, variables));
     };
     start(&mut ring, 2);
     let address = ring.addresses[&2].parse().unwrap();
-    let check = async |service: &str| health::check(address, None, service, PATIENCE).await;
+    let check = async |service: &str| health::check(address, None, service, TIMEOUT).await;
     until(async || check("").await.map_err(|error| error.to_string())).await;
     let is_ready = async || check("ensemble.chord.v1.NodeService").await.unwrap();
     assert_eq!(is_ready().await, Status::NotServing);
     let addresses = [ring.addresses[&2].clone()];
-    let hasty = Client::new(&Connector::new(None), &addresses, Duration::from_millis(300)).unwrap();
-    let found = hasty.find(b"k", None).await;
+    let client =
+        Client::new(&Connector::new(None), &addresses, Duration::from_millis(300)).unwrap();
+    let found = client.find(b"k", None).await;
     assert!(matches!(found, Err(Error::Unavailable(_))), "{found:?}");
     let checked = ring.shell().run("check").await;
     assert_eq!(checked.failure.unwrap().code, 3);
     assert!(checked.text.ends_with("\nno node is a member\n"), "{}", checked.text);
 
     start(&mut ring, 1);
-    ring.settled().await;
+    ring.wait_until_stable().await;
     assert_eq!(is_ready().await, Status::Serving);
     // Long ids are shown as the numbers of the rows.
     let shown = ring.shell().succeed("ring").await.text;

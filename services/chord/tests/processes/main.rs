@@ -1,12 +1,13 @@
-//! Tests a registry and nodes as real processes on loopback: the document's ring, the commands, and
-//! what only processes can show of joining, leaving and false identities.
+//! Tests a registry and nodes as real processes on loopback: the ring of the course document (see
+//! `docs/origin.md`), the commands, and what only processes can show of joining, leaving and false
+//! identities.
 //!
 //! The simulations of `chord-protocol` and `ensemble test chord` show that no key is lost.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod commands;
-mod documents;
+mod compat;
 mod identities;
 mod leaving;
 mod ring;

@@ -5,13 +5,13 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use chassis::client::channel::{Channel, Connector};
-use chord::client::{Client, Node, NodeState};
+use chord::client::{Client, NodeClient, NodeState};
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 
 /// A timeout that is long enough for busy machines.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Registrations outlast a pause of the machine. Nodes renew them after a third of this.
 pub(crate) const LEASE_MS: u64 = 6_000;
 pub(crate) const REGISTRY: &str = env!("CARGO_BIN_EXE_chord-registry");
@@ -21,33 +21,33 @@ pub(crate) const NODE: &str = env!("CARGO_BIN_EXE_chord-node");
 pub(crate) type Variables = Vec<(&'static str, String)>;
 
 /// The processes of a ring. Tests refer to nodes by numbers from 1.
-pub(crate) struct Ring {
+pub(crate) struct TestRing {
     /// The address of the registry, and m.
     pub(crate) registry: Option<(String, u32)>,
-    pub(crate) registrar: Option<Process>,
+    pub(crate) registry_process: Option<Process>,
     pub(crate) addresses: BTreeMap<usize, String>,
     pub(crate) nodes: BTreeMap<usize, Process>,
     /// Additional variables of every process.
     others: Variables,
 }
 
-pub(crate) async fn until<T, F: Future<Output = Result<T, String>>>(look: impl Fn() -> F) -> T {
+pub(crate) async fn until<T, F: Future<Output = Result<T, String>>>(poll: impl Fn() -> F) -> T {
     let started = Instant::now();
     loop {
-        match look().await {
+        match poll().await {
             Ok(seen) => return seen,
-            Err(missing) => assert!(started.elapsed() < PATIENCE, "{missing}"),
+            Err(missing) => assert!(started.elapsed() < TIMEOUT, "{missing}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-impl Ring {
+impl TestRing {
     /// Two or more nodes without a registry, which are not running yet.
     pub(crate) fn without_registry(count: usize) -> Self {
         Self {
             registry: None,
-            registrar: None,
+            registry_process: None,
             addresses: (1..=count).map(|number| (number, free_address())).collect(),
             nodes: BTreeMap::new(),
             others: Variables::new(),
@@ -75,7 +75,7 @@ impl Ring {
             self.run(number);
             self.assigned(number).await;
         }
-        self.settled().await;
+        self.wait_until_stable().await;
     }
 
     pub(crate) async fn run_registry(&mut self) {
@@ -85,7 +85,8 @@ impl Ring {
             ("CHORD_BITS", bits.to_string()),
             ("CHORD_LEASE_MS", LEASE_MS.to_string()),
         ];
-        self.registrar = Some(Process::start(REGISTRY, own.into_iter().chain(self.others.clone())));
+        self.registry_process =
+            Some(Process::start(REGISTRY, own.into_iter().chain(self.others.clone())));
         until(async || self.registered().await.map(drop)).await;
     }
 
@@ -97,9 +98,9 @@ impl Ring {
         let own = [
             source,
             ("CHORD_ADDRESS", self.addresses[&number].clone()),
-            ("CHORD_STABILISE_MS", "100".to_owned()),
-            ("CHORD_PATIENCE_MS", "300".to_owned()),
-            ("CHORD_FOUND_MS", "1000".to_owned()),
+            ("CHORD_STABILIZE_MS", "100".to_owned()),
+            ("CHORD_RPC_TIMEOUT_MS", "300".to_owned()),
+            ("CHORD_CREATE_AFTER_MS", "1000".to_owned()),
         ];
         own.into_iter().chain(self.others.clone()).collect()
     }
@@ -117,11 +118,11 @@ impl Ring {
     /// Waits until a node has ended. Returns whether it succeeded, and its log.
     pub(crate) async fn ended(&mut self, number: usize) -> (bool, String) {
         let mut process = self.nodes.remove(&number).expect("it runs");
-        (process.ended(PATIENCE).await.success(), process.log())
+        (process.ended(TIMEOUT).await.success(), process.log())
     }
 
     /// Waits until the log of a node contains this text.
-    pub(crate) async fn logged(&self, number: usize, text: &str) {
+    pub(crate) async fn wait_for_log(&self, number: usize, text: &str) {
         until(async || {
             let log = self.nodes[&number].log();
             if log.contains(text) { Ok(()) } else { Err(format!("no {text:?} in {log}")) }
@@ -131,13 +132,13 @@ impl Ring {
 
     /// Waits for the line that a node prints when it has joined.
     pub(crate) async fn assigned(&self, number: usize) -> String {
-        self.logged(number, "assigned node_id").await;
+        self.wait_for_log(number, "assigned node_id").await;
         let log = self.nodes[&number].log();
         log.lines().find(|line| line.starts_with("assigned")).unwrap().to_owned()
     }
 
     /// Waits until all nodes agree on the ring.
-    pub(crate) async fn settled(&self) {
+    pub(crate) async fn wait_until_stable(&self) {
         for number in self.nodes.keys() {
             self.assigned(*number).await;
         }
@@ -152,26 +153,27 @@ impl Ring {
 
     pub(crate) fn client(&self, number: usize) -> Client {
         let address = slice::from_ref(&self.addresses[&number]);
-        Client::new(&Connector::new(None), address, PATIENCE).unwrap()
+        Client::new(&Connector::new(None), address, TIMEOUT).unwrap()
     }
 
     pub(crate) async fn state(&self, number: usize) -> NodeState {
-        let node = Node::new(Connector::new(None), &self.addresses[&number], PATIENCE).unwrap();
+        let node =
+            NodeClient::new(Connector::new(None), &self.addresses[&number], TIMEOUT).unwrap();
         node.state().await.unwrap()
     }
 
     /// The ids of the registered nodes. Killed nodes count until their lease expires.
     pub(crate) async fn registered(&self) -> Result<Vec<u64>, String> {
         let (address, _) = self.registry.as_ref().expect("it has one");
-        let registry = Node::new(Connector::new(None), address, PATIENCE).unwrap();
+        let registry = NodeClient::new(Connector::new(None), address, TIMEOUT).unwrap();
         let nodes = registry.registered().await.map_err(|error| error.to_string())?;
         Ok(nodes.into_iter().map(|node| node.id.0).collect())
     }
 
-    /// For the requests that only nodes and old clients send.
+    /// For the requests that only nodes and legacy clients send.
     pub(crate) async fn registry_client(&self) -> RegistryServiceClient<Channel> {
         let (address, _) = self.registry.as_ref().expect("it has one");
-        let channel = Connector::new(None).connect(address, PATIENCE).await.unwrap();
+        let channel = Connector::new(None).connect(address, TIMEOUT).await.unwrap();
         RegistryServiceClient::new(channel)
     }
 
@@ -186,7 +188,7 @@ impl Ring {
     }
 
     /// Finds all keys through every node.
-    pub(crate) async fn finds_all(&self, keys: &[String]) {
+    pub(crate) async fn assert_all_found(&self, keys: &[String]) {
         for number in self.nodes.keys() {
             let client = self.client(*number);
             for key in keys {

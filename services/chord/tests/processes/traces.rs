@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chassis::telemetry::{Span, decode_trace};
-use chord::client::Place;
+use chord::client::Target;
 use chord_protocol::Mode;
 use testing::collector::{Collector, ReceivedSpan, under};
 
-use crate::ring::{LEASE_MS, Ring};
+use crate::ring::{LEASE_MS, TestRing};
 
 const REGISTER: &str = "ensemble.chord.v1.RegistryService/Register";
 const NODES: usize = 7;
@@ -21,57 +21,57 @@ fn caller(number: u8) -> (Span, String, String) {
 }
 
 /// Finds an id whose lookup visits at least three nodes. Returns it with the ids of those nodes.
-async fn far(ring: &Ring) -> (u64, Vec<String>) {
+async fn find_distant_id(ring: &TestRing) -> (u64, Vec<String>) {
     let client = ring.client(1);
-    for place in (1..64u64).map(|number| number << 58) {
-        let path = client.locate(Place::Id(place), Some(Mode::Iterative)).await.unwrap().path;
+    for id in (1..64u64).map(|number| number << 58) {
+        let path = client.locate(Target::Id(id), Some(Mode::Iterative)).await.unwrap().path;
         if path.len() >= 3 {
-            return (place, path.iter().map(|hop| hop.peer.id.to_string()).collect());
+            return (id, path.iter().map(|hop| hop.peer.id.to_string()).collect());
         }
     }
-    panic!("every place is near");
+    panic!("no lookup visits three nodes");
 }
 
 /// Looks up an id, and waits for this many spans. Returns the span of the first node, and all
 /// spans.
-async fn located(
-    ring: &Ring,
+async fn locate_and_collect(
+    ring: &TestRing,
     collector: &Collector,
-    (place, mode): (u64, Mode),
+    (id, mode): (u64, Mode),
     number: u8,
     count: usize,
 ) -> (ReceivedSpan, Vec<ReceivedSpan>) {
     let (span, trace, root) = caller(number);
     let client = ring.client(1);
-    span.scope(client.locate(Place::Id(place), Some(mode))).await.unwrap();
+    span.scope(client.locate(Target::Id(id), Some(mode))).await.unwrap();
     let enough = |spans: &[ReceivedSpan]| (spans.len() >= count).then_some(());
     let (_, spans) = collector.until(&trace, enough).await;
     let name = "ensemble.chord.v1.NodeService/Locate";
-    let [asked] = under(&spans, &root, name)[..] else { panic!("{spans:#?}") };
-    (asked.clone(), spans)
+    let [entry_span] = under(&spans, &root, name)[..] else { panic!("{spans:#?}") };
+    (entry_span.clone(), spans)
 }
 
 #[tokio::test]
 async fn lookup_has_a_span_at_every_node() {
     let collector = Collector::start();
     let own = vec![("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", collector.url())];
-    let mut ring = Ring::with_registry(64, own).await;
+    let mut ring = TestRing::with_registry(64, own).await;
     ring.grow(NODES).await;
-    let (place, path) = far(&ring).await;
+    let (id, path) = find_distant_id(&ring).await;
 
-    let way = (place, Mode::Iterative);
-    let (asked, spans) = located(&ring, &collector, way, 7, path.len()).await;
-    assert_eq!(asked.node(), path[0]);
-    let steps = under(&spans, &asked.id, "chord step");
+    let lookup = (id, Mode::Iterative);
+    let (entry_span, spans) = locate_and_collect(&ring, &collector, lookup, 7, path.len()).await;
+    assert_eq!(entry_span.node(), path[0]);
+    let steps = under(&spans, &entry_span.id, "chord next hop");
     let steps: BTreeSet<_> = steps.iter().map(|step| step.node()).collect();
     let last = path.len() - 1;
     assert_eq!(steps, path[1..last].iter().map(|id| &**id).collect(), "{spans:#?}");
-    let [end] = under(&spans, &asked.id, "chord perform")[..] else { panic!("{spans:#?}") };
+    let [end] = under(&spans, &entry_span.id, "chord execute")[..] else { panic!("{spans:#?}") };
     assert_eq!(end.node(), path[last]);
 
-    let way = (place, Mode::Recursive);
-    let (asked, spans) = located(&ring, &collector, way, 8, path.len()).await;
-    let mut before = asked.id;
+    let lookup = (id, Mode::Recursive);
+    let (entry_span, spans) = locate_and_collect(&ring, &collector, lookup, 8, path.len()).await;
+    let mut before = entry_span.id;
     for node in &path[1..] {
         let [hop] = under(&spans, &before, "chord route")[..] else { panic!("{spans:#?}") };
         assert_eq!(hop.node(), node);

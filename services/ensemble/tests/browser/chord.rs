@@ -49,13 +49,13 @@ fn run_commands(cluster: &Cluster, page: &Page) {
     page.command("chord remove Minsk", "Minsk");
     page.command("chord save Minsk Belarus", "True, Minsk is saved");
     page.command("chord save Minsk Belarus", "False, Minsk is already exist");
-    page.expect_text("#chord-path li:first-child", "asked first");
+    page.expect_text("#chord-path li:first-child", "entry node");
     let endpoints = cluster.endpoints("chord-");
     let nodes = endpoints.split_once(',').expect("the registry and nodes").1;
     let found = cluster.site.succeed(&["chord", "--endpoints", nodes, "find", "Minsk"]);
     assert_eq!(found, "Belarus");
     page.command("chord find Minsk", "Belarus");
-    page.expect("#chord-circle .key-place");
+    page.expect("#chord-circle .key-marker");
     page.expect_text("#chord-feed", "find Minsk");
     // At least one of several keys is more than one hop away.
     let far =
@@ -96,7 +96,7 @@ fn fingers(page: &Page, ids: &BTreeSet<String>) {
     // The open panel makes the circle smaller. The mark of the key must move with it.
     page.wait_until(
         "the key is on the circle",
-        "const [rim, at] = ['.rim', '.key-place'].map((css) => document
+        "const [rim, at] = ['.rim', '.key-marker'].map((css) => document
            .querySelector(`#chord-circle ${css}`).getBoundingClientRect());
          const [x, y] = [at.left + at.width / 2 - rim.left - rim.width / 2,
            at.top + at.height / 2 - rim.top - rim.height / 2];

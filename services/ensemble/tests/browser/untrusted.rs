@@ -60,7 +60,8 @@ fn hostile_history() -> Value {
             "chord/x",
             "chord-node",
             json!({ "bits": 1e9, "node": { "id": "9".repeat(60) },
-            "fingers": [[TEXT, 1e308, { "id": TEXT }], null], "successors": TEXT, "keys": "many",
+            "fingers": [{ "index": TEXT, "count": 1e308, "peer": { "id": TEXT } }, null],
+            "successors": TEXT, "keys": "many",
             "phase": TEXT })
         ),
         node(

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use chord_protocol::{Action, Circle, Id, Key, Operation, Outcome, Refusal, Value};
+use chord_protocol::{Action, Id, IdSpace, Key, Operation, OperationError, Outcome, Value};
 use protocol::{NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use crate::plan::Guarantee;
-use crate::simulation::operation;
-use crate::tally::Tally;
+use crate::event_counts::EventCounts;
+use crate::operation;
+use crate::parameters::Guarantee;
 
 #[derive(Debug, Default)]
 struct History {
@@ -17,9 +17,9 @@ struct History {
     /// The last acknowledged write: the value, or `None` for a removal.
     last: Option<Option<Value>>,
     /// Whether the outcome of some write is unknown.
-    unsure: bool,
+    uncertain: bool,
     /// Pending writes, and the number of all writes.
-    changing: u32,
+    pending_writes: u32,
     changes: u64,
     /// Whether a save was acknowledged, and whether a removal was attempted.
     saved: bool,
@@ -39,7 +39,7 @@ pub(crate) struct Pending {
 
 #[derive(Debug)]
 pub(crate) struct Clients {
-    circle: Circle,
+    id_space: IdSpace,
     guarantee: Guarantee,
     padding: usize,
     keys: BTreeMap<Key, History>,
@@ -48,17 +48,17 @@ pub(crate) struct Clients {
 }
 
 /// A deterministic hash of the key on this circle.
-pub(crate) fn place(key: &[u8], circle: Circle) -> Id {
+pub(crate) fn key_id(key: &[u8], id_space: IdSpace) -> Id {
     let mixed = key.iter().fold(1_u64, |hash, byte| {
         (hash.wrapping_mul(31) + u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     });
-    circle.after(Id(0), mixed ^ (mixed >> 29))
+    id_space.after(Id(0), mixed ^ (mixed >> 29))
 }
 
 impl Clients {
-    pub(crate) fn new(circle: Circle, guarantee: Guarantee, padding: usize) -> Self {
+    pub(crate) fn new(id_space: IdSpace, guarantee: Guarantee, padding: usize) -> Self {
         let (keys, pending) = (BTreeMap::new(), BTreeMap::new());
-        Self { circle, guarantee, padding, keys, pending, next: 1 }
+        Self { id_space, guarantee, padding, keys, pending, next: 1 }
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
@@ -95,28 +95,32 @@ impl Clients {
         let request_id = RequestId(self.next);
         self.next += 1;
         let history = self.keys.entry(key.clone()).or_default();
-        let settled = !history.unsure && history.changing == 0;
+        let settled = !history.uncertain && history.pending_writes == 0;
         let expected = history.last.clone().or(Some(None)).filter(|_| settled);
         if let Action::Save(value) | Action::Overwrite(value) = &action {
             history.attempted.push(value.clone());
         }
         if changes(&action) {
-            history.changing += 1;
+            history.pending_writes += 1;
             history.changes += 1;
             history.removed |= action == Action::Remove;
         }
         let (key_, action_, changes) = (key.clone(), action.clone(), history.changes);
         let pending = Pending { key: key_, action: action_, expected, changes, node };
         self.pending.insert(request_id, pending);
-        (request_id, operation(place(&key, self.circle), key, action))
+        (request_id, operation(key_id(&key, self.id_space), key, action))
     }
 
     pub(crate) fn expected_value(&self, key: &Key) -> Option<Option<Value>> {
         let history = &self.keys[key];
-        history.last.clone().filter(|_| !history.unsure && history.changing == 0)
+        history.last.clone().filter(|_| !history.uncertain && history.pending_writes == 0)
     }
 
-    pub(crate) fn check_result(&self, pending: &Pending, outcome: &Result<Outcome, Refusal>) {
+    pub(crate) fn check_result(
+        &self,
+        pending: &Pending,
+        outcome: &Result<Outcome, OperationError>,
+    ) {
         let Pending { key, action, expected, changes, .. } = pending;
         let (name, history) = (key.escape_ascii(), &self.keys[key]);
         if let Ok(Outcome::Found(value)) = outcome {
@@ -148,38 +152,38 @@ impl Clients {
     pub(crate) fn end(
         &mut self,
         pending: &Pending,
-        outcome: Option<&Result<Outcome, Refusal>>,
-        tally: &mut Tally,
+        outcome: Option<&Result<Outcome, OperationError>>,
+        counts: &mut EventCounts,
     ) {
-        let history = self.keys.get_mut(&pending.key).expect("it was asked for");
-        let alone = history.changing == 1;
+        let history = self.keys.get_mut(&pending.key).expect("the operation has begun");
+        let alone = history.pending_writes == 1;
         let change = match &pending.action {
             Action::Save(value) | Action::Overwrite(value) => Some(Some(value.clone())),
             Action::Remove => Some(None),
             Action::Find | Action::Locate | Action::List { .. } => None,
         };
         let may_change = change.is_some();
-        history.changing -= u32::from(may_change);
+        history.pending_writes -= u32::from(may_change);
         // The order of concurrent writes is unknown.
-        history.unsure |= may_change && !alone;
-        tally.count(match outcome {
-            None => "forsaken",
-            Some(Err(Refusal::Unknown)) => "unknown",
-            Some(Err(Refusal::Busy)) => "busy",
-            Some(Err(Refusal::Full)) => "full",
-            Some(Err(Refusal::Unready)) => "unready",
-            Some(Err(Refusal::Lost)) => "not found",
+        history.uncertain |= may_change && !alone;
+        counts.count(match outcome {
+            None => "abandoned",
+            Some(Err(OperationError::Unknown)) => "unknown",
+            Some(Err(OperationError::Busy)) => "busy",
+            Some(Err(OperationError::Full)) => "full",
+            Some(Err(OperationError::NotReady)) => "not ready",
+            Some(Err(OperationError::LookupFailed)) => "lookup failed",
             Some(Ok(Outcome::Saved)) => "saved",
             Some(Ok(Outcome::Removed)) => "removed",
             Some(Ok(Outcome::Exists)) => "exists",
             Some(Ok(Outcome::Found(_))) => "found",
             Some(Ok(Outcome::Missing)) => "missing",
-            Some(Ok(Outcome::Located | Outcome::Listed(_) | Outcome::Declined(_))) => {
-                panic!("that is no answer")
+            Some(Ok(Outcome::Located | Outcome::Listed(_) | Outcome::Rejected(_))) => {
+                panic!("unexpected outcome")
             }
         });
         match outcome {
-            None | Some(Err(Refusal::Unknown)) => history.unsure |= may_change,
+            None | Some(Err(OperationError::Unknown)) => history.uncertain |= may_change,
             Some(Ok(Outcome::Saved | Outcome::Removed)) => {
                 history.saved |= matches!(change, Some(Some(_)));
                 history.last = change;
@@ -191,10 +195,10 @@ impl Clients {
     pub(crate) fn check_final_value(&self, key: &Key, value: Option<&Value>) {
         let (name, history) = (key.escape_ascii(), &self.keys[key]);
         // The parts of a partitioned ring may both accept a write.
-        let unsure = history.unsure || self.guarantee < Guarantee::Always;
+        let uncertain = history.uncertain || self.guarantee < Guarantee::Always;
         let lost = value.is_none() && Guarantee::Durability <= self.guarantee;
         assert!(!(lost && history.saved && !history.removed), "{name} is lost");
-        match (value, &history.last, unsure) {
+        match (value, &history.last, uncertain) {
             (Some(value), Some(Some(last)), false) => assert!(value == last, "{name}"),
             (Some(_), Some(None) | None, false) => panic!("{name} should hold nothing"),
             (Some(value), _, true) => {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tally(BTreeMap<&'static str, u64>);
+pub(crate) struct EventCounts(BTreeMap<&'static str, u64>);
 
-impl Tally {
+impl EventCounts {
     pub(crate) fn count(&mut self, name: &'static str) {
         self.count_many(name, 1);
     }

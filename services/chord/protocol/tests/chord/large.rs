@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Chord, Circle, Config, Id, Mode, Notification, Outcome, Performed, Refusal, Request,
+    Action, Chord, Config, Id, IdSpace, Mode, Notification, OperationError, OperationResult,
+    Outcome, Request,
 };
 use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
@@ -12,19 +13,18 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 use simulator::{FaultProfile, Simulator};
 
-use crate::audit::Ring;
-use crate::clients::place;
-use crate::ms;
-use crate::simulation::{operation, peer};
+use crate::clients::key_id;
+use crate::ring_checker::RingChecker;
+use crate::{ms, operation, peer};
 
 const TIMEOUT: Duration = ms(5_000);
 
-type Answer = Result<Performed, Refusal>;
+type Completion = Result<OperationResult, OperationError>;
 
 /// A ring whose only faults are those of the test.
 struct Cluster {
     simulator: Simulator<Chord>,
-    circle: Circle,
+    id_space: IdSpace,
     replicas: usize,
     random: StdRng,
     up: Vec<NodeId>,
@@ -34,23 +34,23 @@ struct Cluster {
 impl Cluster {
     fn new(seed: u64, bits: u32, replicas: usize) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let circle = Circle::new(bits);
-        let first = NodeId(random.random::<u64>() & circle.last().0);
+        let id_space = IdSpace::new(bits);
+        let first = NodeId(random.random::<u64>() & id_space.last().0);
         let make = move |me: NodeId, _, seed| {
             let contacts = if me == first { Vec::new() } else { vec![peer(first.0)] };
-            let config = Config { replicas, ..Config::of(peer(me.0), bits) };
+            let config = Config { replicas, ..Config::new(peer(me.0), bits) };
             Chord::new(config, contacts, StdRng::seed_from_u64(seed))
         };
         let mut simulator = Simulator::new(seed, [first], make);
         simulator
             .set_fault_profile(FaultProfile { latency: ms(1)..=ms(10), ..FaultProfile::calm() });
-        Self { simulator, circle, replicas, random, up: vec![first], next: 1 }
+        Self { simulator, id_space, replicas, random, up: vec![first], next: 1 }
     }
 
     fn join(&mut self, count: usize) {
         let size = self.up.len() + count;
         while self.up.len() < size {
-            let node = NodeId(self.random.random::<u64>() & self.circle.last().0);
+            let node = NodeId(self.random.random::<u64>() & self.id_space.last().0);
             if !self.up.contains(&node) {
                 self.up.push(node);
                 self.simulator.start(node);
@@ -58,12 +58,12 @@ impl Cluster {
         }
     }
 
-    fn ring(&self) -> Ring<'_> {
-        Ring::of(self.circle, self.replicas, self.simulator.nodes().map(|(_, node)| node))
+    fn ring(&self) -> RingChecker<'_> {
+        RingChecker::of(self.id_space, self.replicas, self.simulator.nodes().map(|(_, node)| node))
     }
 
-    fn run(&mut self, lasting: Duration) {
-        self.simulator.run_until(self.simulator.now() + lasting, |_, _| ());
+    fn run(&mut self, duration: Duration) {
+        self.simulator.run_until(self.simulator.now() + duration, |_, _| ());
     }
 
     fn settle(&mut self, timeout: Duration) {
@@ -81,36 +81,42 @@ impl Cluster {
     }
 
     /// Starts all operations at once, and returns their results.
-    fn perform(&mut self, asked: Vec<(NodeId, &[u8], Action, Mode)>) -> Vec<Answer> {
-        let mut answers = BTreeMap::new();
+    fn execute(&mut self, requests: Vec<(NodeId, &[u8], Action, Mode)>) -> Vec<Completion> {
+        let mut responses = BTreeMap::new();
         let first = self.next;
-        for (node, key, action, mode) in asked {
-            let operation = operation(place(key, self.circle), key.to_vec(), action);
-            let request = Request::Perform(RequestId(self.next), operation, mode, TIMEOUT);
+        for (node, key, action, mode) in requests {
+            let operation = operation(key_id(key, self.id_space), key.to_vec(), action);
+            let request = Request::Execute(RequestId(self.next), operation, mode, TIMEOUT);
             self.simulator.request(node, request);
             self.next += 1;
         }
         self.simulator.run_until(self.simulator.now() + TIMEOUT, |_, step| {
             for notification in step.notifications {
-                if let Notification::Performed(request_id, answer) = notification {
-                    assert!(answers.insert(request_id, answer).is_none(), "one answer to each");
+                if let Notification::Completed(request_id, response) = notification {
+                    assert!(
+                        responses.insert(request_id, response).is_none(),
+                        "one result per request"
+                    );
                 }
             }
         });
         (first..self.next)
-            .map(|request_id| answers.remove(&RequestId(request_id)).expect("an answer"))
+            .map(|request_id| responses.remove(&RequestId(request_id)).expect("a result"))
             .collect()
     }
 
     fn save(&mut self, keys: &[Vec<u8>]) {
         for some in keys.chunks(500) {
-            let asked = some.iter().map(|key| {
-                let node = *self.up.choose(&mut self.random).expect("somebody is up");
+            let requests = some.iter().map(|key| {
+                let node = *self.up.choose(&mut self.random).expect("a node is up");
                 (node, key.as_slice(), Action::Save(key.clone().into()), Mode::Recursive)
             });
-            let asked = asked.collect();
-            for answer in self.perform(asked) {
-                assert_eq!(answer.expect("a calm ring answers").outcome, Outcome::Saved);
+            let requests = requests.collect();
+            for response in self.execute(requests) {
+                assert_eq!(
+                    response.expect("a ring without faults responds").outcome,
+                    Outcome::Saved
+                );
             }
         }
     }
@@ -120,26 +126,26 @@ impl Cluster {
     fn find(&mut self, keys: &[Vec<u8>], nodes: usize) -> f64 {
         let mut hops = 0;
         for mode in [Mode::Iterative, Mode::Recursive] {
-            let asked = keys.iter().map(|key| {
-                let node = *self.up.choose(&mut self.random).expect("somebody is up");
+            let requests = keys.iter().map(|key| {
+                let node = *self.up.choose(&mut self.random).expect("a node is up");
                 (node, key.as_slice(), Action::Find, mode)
             });
-            let asked = asked.collect();
-            let owners = self.up.iter().map(|node| Id(node.0)).collect::<BTreeSet<_>>();
-            for (key, answer) in keys.iter().zip(self.perform(asked)) {
-                let performed = answer.expect("a calm ring answers");
-                let id = place(key, self.circle);
-                let owner = owners.range(id..).next().or(owners.first()).expect("there is one");
-                assert_eq!(performed.outcome, Outcome::Found(key.clone().into()));
-                assert_eq!(performed.by.id, *owner);
-                assert!(performed.path.len() <= nodes, "{} nodes", performed.path.len());
-                hops += performed.path.len() - 1;
+            let requests = requests.collect();
+            let ids = self.up.iter().map(|node| Id(node.0)).collect::<BTreeSet<_>>();
+            for (key, response) in keys.iter().zip(self.execute(requests)) {
+                let completed = response.expect("a ring without faults responds");
+                let id = key_id(key, self.id_space);
+                let owner = ids.range(id..).next().or(ids.first()).expect("there is one");
+                assert_eq!(completed.outcome, Outcome::Found(key.clone().into()));
+                assert_eq!(completed.owner.id, *owner);
+                assert!(completed.path.len() <= nodes, "{} nodes", completed.path.len());
+                hops += completed.path.len() - 1;
             }
         }
         hops as f64 / (2 * keys.len()) as f64
     }
 
-    /// Crashes one node of every ten, so that never more than two successive ones die.
+    /// Crashes one node of every ten, so that never more than two consecutive ones die.
     fn kill_a_tenth(&mut self) {
         self.up.sort();
         let dead = self.up.chunks(10).filter_map(|ten| ten.choose(&mut self.random).copied());
@@ -198,7 +204,7 @@ fn ring_of_a_thousand_survives_the_loss_of_a_tenth() {
     let keys = keys(500);
     cluster.save(&keys);
     let hops = cluster.find(&keys, 15);
-    // Section VI-C of the paper: half of log₂ N.
+    // Section V-C of the paper: half of log₂ N.
     let expected = 1_000_f64.log2() / 2.0;
     assert!((0.9..1.1).contains(&(hops / expected)), "{hops} hops, not {expected}");
     cluster.kill_a_tenth();
@@ -207,12 +213,12 @@ fn ring_of_a_thousand_survives_the_loss_of_a_tenth() {
     cluster.find(&keys, 24);
 }
 
-/// An answer takes 600 ms, and a question times out after 500 ms.
+/// A response takes 600 ms, and a request times out after 500 ms.
 #[test]
-fn node_joins_a_ring_whose_answers_are_late() {
+fn node_joins_a_ring_whose_responses_are_late() {
     let make = |me: NodeId, _, seed| {
         let contacts = if me == NodeId(24) { Vec::new() } else { vec![peer(24)] };
-        let config = Config { founds_after: None, ..Config::of(peer(me.0), 5) };
+        let config = Config { create_after: None, ..Config::new(peer(me.0), 5) };
         Chord::new(config, contacts, StdRng::seed_from_u64(seed))
     };
     let mut simulator = Simulator::new(0, [24, 8].map(NodeId), make);
@@ -223,8 +229,8 @@ fn node_joins_a_ring_whose_answers_are_late() {
 }
 
 /// The first `count` keys whose ids are in the first 1,024th of the circle.
-fn crowded(count: usize, circle: Circle) -> Vec<Vec<u8>> {
-    let near = |key: &Vec<u8>| place(key, circle).0 >> (circle.bits() - 10) == 0;
+fn clustered_keys(count: usize, id_space: IdSpace) -> Vec<Vec<u8>> {
+    let near = |key: &Vec<u8>| key_id(key, id_space).0 >> (id_space.bits() - 10) == 0;
     (0_u64..).map(|number| format!("key {number}").into_bytes()).filter(near).take(count).collect()
 }
 
@@ -233,9 +239,9 @@ fn joining_node_receives_several_pages_of_keys() {
     let mut cluster = Cluster::new(3, 64, 2);
     cluster.join(3);
     cluster.settle(ms(10_000));
-    let keys = crowded(1_500, cluster.circle);
+    let keys = clustered_keys(1_500, cluster.id_space);
     cluster.save(&keys);
-    let middle = place(&keys[700], cluster.circle);
+    let middle = key_id(&keys[700], cluster.id_space);
     cluster.up.push(middle.into());
     cluster.simulator.start(middle.into());
     cluster.settle(ms(10_000));
@@ -244,8 +250,8 @@ fn joining_node_receives_several_pages_of_keys() {
     cluster.run(ms(30_000));
     let ring = cluster.ring();
     for key in &keys {
-        ring.is_replicated(place(key, cluster.circle), &key.clone().into())
-            .expect("where it belongs");
+        ring.is_replicated(key_id(key, cluster.id_space), &key.clone().into())
+            .expect("the key is on the right nodes");
     }
 }
 
@@ -260,8 +266,8 @@ fn nodes_that_leave_together_lose_no_keys() {
         let mut leaving = cluster.up.clone();
         leaving.shuffle(&mut cluster.random);
         leaving.truncate(cluster.random.random_range(2..=8));
-        let took = cluster.leave(&leaving);
-        assert!(took < ms(2_000), "seed {seed}: {} of 8 took {took:?}", leaving.len());
+        let latency = cluster.leave(&leaving);
+        assert!(latency < ms(2_000), "seed {seed}: {} of 8 took {latency:?}", leaving.len());
         if !cluster.up.is_empty() {
             cluster.settle(ms(30_000));
             cluster.find(&keys, 10);

@@ -7,8 +7,7 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use simulator::{FaultProfile, Simulator};
 
-use crate::ms;
-use crate::simulation::{operation, peer};
+use crate::{ms, operation, peer};
 
 /// A node that suspects another one waits for it, instead of discarding the last copy of its keys.
 /// So the last node can leave only if it suspects none of those that left before.
@@ -17,7 +16,7 @@ fn last_node_does_not_wait_for_nodes_that_left() {
     for seed in 0..300 {
         let mut nodes = [8, 16, 24].map(NodeId);
         let mut simulator = Simulator::new(seed, nodes, |me: NodeId, _, seed| {
-            Chord::new(Config::of(peer(me.0), 5), vec![peer(8)], StdRng::seed_from_u64(seed))
+            Chord::new(Config::new(peer(me.0), 5), vec![peer(8)], StdRng::seed_from_u64(seed))
         });
         // One latency for all messages, because a link keeps their order.
         let latency = simulator.random().random_range(ms(1)..ms(100));
@@ -26,7 +25,7 @@ fn last_node_does_not_wait_for_nodes_that_left() {
         simulator.set_fault_profile(profile);
         let save = Action::Save(b"value".as_slice().into());
         let save = operation(Id(3), b"key".as_slice(), save);
-        let save = Request::Perform(RequestId(1), save, Mode::Iterative, ms(5_000));
+        let save = Request::Execute(RequestId(1), save, Mode::Iterative, ms(5_000));
         simulator.request(nodes[0], save);
         simulator.run_until(ms(5_000), |_, _| ());
         nodes.shuffle(simulator.random());

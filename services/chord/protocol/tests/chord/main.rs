@@ -1,25 +1,36 @@
-//! Tests the guarantees of Chord: in simulations with random faults, in large rings, with malicious
+//! Tests the guarantees of Chord: in simulations with random faults, in large rings, with byzantine
 //! nodes, and in golden scripts.
 
-mod alone;
-mod audit;
+mod byzantine;
 mod clients;
+mod event_counts;
 mod large;
 mod leaving;
-mod liars;
-mod plan;
-mod scenes;
+mod parameters;
+mod ring_checker;
+mod scenarios;
 mod simulation;
-mod tally;
+mod single_node;
 
 use std::time::Duration;
 
-use self::plan::{FAULT_PROFILES, Plan};
+use chord_protocol::{Action, Id, Key, Operation, Peer};
+use protocol::Trace;
+
+use self::event_counts::EventCounts;
+use self::parameters::{FAULT_PROFILES, Parameters};
 use self::simulation::Simulation;
-use self::tally::Tally;
 
 const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
+}
+
+fn peer(id: u64) -> Peer {
+    Peer { id: Id(id), address: format!("host-{id}:50081").into() }
+}
+
+fn operation(id: Id, key: impl Into<Key>, action: Action) -> Operation {
+    Operation { id, key: key.into(), action, trace: Trace::default() }
 }
 
 /// An environment variable for longer test runs: see scripts/soak.
@@ -37,80 +48,93 @@ fn seeds(profile: &str) -> Vec<u64> {
         return (read(from)..read(to)).collect();
     }
     let lines = include_str!("seeds.txt").lines().map(|line| line.split(' '));
-    let kept = lines.filter_map(|mut words| {
+    let regressions = lines.filter_map(|mut words| {
         let here = words.next() == Some(profile);
         here.then(|| words.next()?.parse().ok()).flatten()
     });
     let count =
-        FAULT_PROFILES.iter().find(|(name, _)| *name == profile).expect("it is one of them").1;
-    kept.chain(0..count).collect()
+        FAULT_PROFILES.iter().find(|(name, _)| *name == profile).expect("the profile exists").1;
+    regressions.chain(0..count).collect()
 }
 
 /// Runs the simulations of a fault profile. A failing test prints the seed.
 /// Each event in `frequent` must occur often, so that the test is meaningful.
 fn guarantees_hold_in(profile: &str, frequent: &[&str]) {
-    let mut tally = Tally::default();
+    let mut counts = EventCounts::default();
     let seeds = seeds(profile);
     for seed in &seeds {
-        let mut simulation = Simulation::new(*seed, Plan::draw(profile, *seed));
+        let mut simulation = Simulation::new(*seed, Parameters::draw(profile, *seed));
         simulation.trace_to(environment_variable("CHORD_TRACE"));
         simulation.run_with_faults();
         simulation.verify_recovery();
-        tally.add(&simulation.tally);
+        counts.add(&simulation.counts);
     }
-    eprintln!("{profile}: {} runs, {tally:?}", seeds.len());
+    eprintln!("{profile}: {} runs, {counts:?}", seeds.len());
     if environment_variable("CHORD_SEEDS").is_none() {
-        tally.assert_frequent(frequent);
+        counts.assert_frequent(frequent);
     }
 }
 
 #[test]
 fn guarantees_hold_with_crashes_and_departures() {
     guarantees_hold_in(
-        "fair",
-        &["saved", "removed", "exists", "found", "missing", "copied", "joined", "left", "killed"],
+        "churn",
+        &[
+            "saved",
+            "removed",
+            "exists",
+            "found",
+            "missing",
+            "replicated",
+            "joined",
+            "left",
+            "killed",
+        ],
     );
 }
 
 #[test]
 fn guarantees_hold_with_message_loss() {
-    guarantees_hold_in("lossy", &["saved", "not one ring", "suspected", "returned"]);
+    guarantees_hold_in("lossy", &["saved", "not one ring", "suspected", "suspicion cleared"]);
 }
 
 #[test]
 fn guarantees_hold_with_partitions() {
-    guarantees_hold_in("parted", &["saved", "parted", "not one ring", "suspected", "returned"]);
+    guarantees_hold_in(
+        "partitioned",
+        &["saved", "partitioned", "not one ring", "suspected", "suspicion cleared"],
+    );
 }
 
 #[test]
 fn guarantees_hold_with_suspended_nodes() {
-    guarantees_hold_in("sleepy", &["saved", "suspected", "returned", "not one ring"]);
+    guarantees_hold_in("paused", &["saved", "suspected", "suspicion cleared", "not one ring"]);
 }
 
 #[test]
 fn guarantees_hold_with_all_faults() {
-    guarantees_hold_in("stormy", &["saved", "crashed", "suspected", "counted", "not one ring"]);
+    guarantees_hold_in("harsh", &["saved", "crashed", "suspected", "counted", "not one ring"]);
 }
 
 #[test]
 fn guarantees_hold_with_little_memory() {
-    guarantees_hold_in("narrow", &["saved", "full", "busy", "joined"]);
+    guarantees_hold_in("low-memory", &["saved", "full", "busy", "joined"]);
 }
 
 #[test]
 fn guarantees_hold_with_large_values() {
-    guarantees_hold_in("bulky", &["saved", "joined", "repaired", "killed", "left"]);
+    guarantees_hold_in("large-values", &["saved", "joined", "repaired", "killed", "left"]);
 }
 
 #[test]
 fn simulation_is_deterministic() {
     let trace = |profile, seed| {
-        let mut simulation = Simulation::new(seed, Plan::draw(profile, seed));
+        let mut simulation = Simulation::new(seed, Parameters::draw(profile, seed));
         simulation.simulator.start_trace();
         simulation.run_with_faults();
         simulation.simulator.take_trace()
     };
-    for profile in ["fair", "parted", "stormy"] {
+    for profile in ["churn", "partitioned", "harsh"] {
         for seed in 0..3 {
             let first = trace(profile, seed);
             assert!(300 < first.lines().count());
@@ -122,5 +146,5 @@ fn simulation_is_deterministic() {
 
 #[test]
 fn golden_scripts_match() {
-    simulator::script::run_scripts::<scenes::ChordScript>("tests/scripts");
+    simulator::script::run_scripts::<scenarios::ChordScript>("tests/scripts");
 }

@@ -10,7 +10,7 @@ use simulator::{FaultProfile, FaultRate};
 
 use crate::ms;
 
-/// Maintenance interval, and timeout of questions.
+/// Maintenance interval, and timeout of requests.
 pub(crate) const PERIOD: Duration = ms(100);
 /// Approximate size of an item without key and value.
 const ITEM_BYTES: u64 = 100;
@@ -29,31 +29,31 @@ pub(crate) enum Guarantee {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct Parameters {
     pub(crate) profile: FaultProfile,
     pub(crate) guarantee: Guarantee,
     pub(crate) bits: u32,
     /// The initial and the largest number of nodes.
     pub(crate) nodes: usize,
-    pub(crate) most: usize,
+    pub(crate) max_nodes: usize,
     pub(crate) replicas: usize,
-    pub(crate) lasting: Duration,
+    pub(crate) duration: Duration,
     /// Average time between two changes of the ring.
-    pub(crate) between: Duration,
+    pub(crate) change_interval: Duration,
     /// Whether nodes crash, whether they leave, and whether the network is partitioned.
-    pub(crate) deaths: bool,
+    pub(crate) crashes: bool,
     pub(crate) leaves: bool,
-    pub(crate) parts: bool,
+    pub(crate) partitions: bool,
     pub(crate) clients: u64,
     /// The longest pause of a client between two requests.
-    pub(crate) thinking: Duration,
+    pub(crate) think_time: Duration,
     pub(crate) padding: usize,
     pub(crate) bytes_limit: u64,
-    pub(crate) waiting_limit: usize,
+    pub(crate) max_lookups: usize,
 }
 
 /// Delays stay so short that no live node is suspected.
-fn fair() -> FaultProfile {
+fn churn() -> FaultProfile {
     let pauses = Some(FaultRate { between: ms(800), lasting: ms(30) });
     FaultProfile {
         latency: ms(1)..=ms(20),
@@ -68,12 +68,12 @@ fn fair() -> FaultProfile {
 /// So many messages are lost that live nodes are often suspected.
 fn lossy() -> FaultProfile {
     let (straggling, straggler) = (0.02, ms(1_500));
-    FaultProfile { loss: 0.12, straggling, straggler, pauses: None, ..fair() }
+    FaultProfile { loss: 0.12, straggling, straggler, pauses: None, ..churn() }
 }
 
 /// Nodes are suspended for longer than the timeout.
-fn sleepy() -> FaultProfile {
-    FaultProfile { pauses: Some(FaultRate { between: ms(400), lasting: ms(600) }), ..fair() }
+fn paused() -> FaultProfile {
+    FaultProfile { pauses: Some(FaultRate { between: ms(400), lasting: ms(600) }), ..churn() }
 }
 
 /// All faults at once, including crashes in the middle of a step.
@@ -83,73 +83,74 @@ fn harsh() -> FaultProfile {
 
 /// The fault profiles, and the number of seeds for each.
 pub(crate) const FAULT_PROFILES: [(&str, u64); 7] = [
-    ("fair", 300),
+    ("churn", 300),
     ("lossy", 120),
-    ("parted", 150),
-    ("sleepy", 120),
-    ("stormy", 150),
-    ("narrow", 120),
-    ("bulky", 60),
+    ("partitioned", 150),
+    ("paused", 120),
+    ("harsh", 150),
+    ("low-memory", 120),
+    ("large-values", 60),
 ];
 
-impl Plan {
+impl Parameters {
     /// Draws the parameters for a fault profile from the seed.
     pub(crate) fn draw(name: &str, seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x5eed);
-        let mut one_of = |some: &[u64]| *some.choose(&mut random).expect("there are some");
-        let plan = Self {
-            profile: fair(),
+        let mut one_of = |some: &[u64]| *some.choose(&mut random).expect("the list is not empty");
+        let parameters = Self {
+            profile: churn(),
             guarantee: Guarantee::Always,
-            bits: u32::try_from(one_of(&[5, 8, 16, 64])).expect("it is"),
-            nodes: usize::try_from(one_of(&[1, 2, 3, 4, 5, 6, 7])).expect("it is"),
-            most: 9,
-            replicas: usize::try_from(one_of(&[1, 2, 2, 3, 3, 4])).expect("it is"),
-            lasting: ms(one_of(&[1_500, 2_500, 2_500, 7_000])),
-            between: ms(one_of(&[100, 300, 600])),
-            deaths: true,
+            bits: u32::try_from(one_of(&[5, 8, 16, 64])).expect("the number is small"),
+            nodes: usize::try_from(one_of(&[1, 2, 3, 4, 5, 6, 7])).expect("the number is small"),
+            max_nodes: 9,
+            replicas: usize::try_from(one_of(&[1, 2, 2, 3, 3, 4])).expect("the number is small"),
+            duration: ms(one_of(&[1_500, 2_500, 2_500, 7_000])),
+            change_interval: ms(one_of(&[100, 300, 600])),
+            crashes: true,
             leaves: true,
-            parts: false,
+            partitions: false,
             clients: one_of(&[1, 2, 3, 4]),
-            thinking: ms(one_of(&[20, 100])),
+            think_time: ms(one_of(&[20, 100])),
             padding: 0,
             bytes_limit: 256 << 20,
-            waiting_limit: 4096,
+            max_lookups: 4096,
         };
-        let kept = Self { guarantee: Guarantee::Durability, deaths: false, ..plan.clone() };
+        let durable =
+            Self { guarantee: Guarantee::Durability, crashes: false, ..parameters.clone() };
         match name {
             // If the only successor leaves, no node leads to the ring for a while.
-            "fair" if plan.replicas == 1 => kept,
-            "fair" => plan,
-            "lossy" => Self { profile: lossy(), ..kept },
-            "parted" => Self { parts: true, nodes: plan.nodes + 2, ..kept },
-            "sleepy" => Self { profile: sleepy(), ..kept },
-            "stormy" => Self {
+            "churn" if parameters.replicas == 1 => durable,
+            "churn" => parameters,
+            "lossy" => Self { profile: lossy(), ..durable },
+            "partitioned" => Self { partitions: true, nodes: parameters.nodes + 2, ..durable },
+            "paused" => Self { profile: paused(), ..durable },
+            "harsh" => Self {
                 profile: harsh(),
                 guarantee: Guarantee::Agreement,
-                parts: random.random_bool(0.3),
-                ..plan
+                partitions: random.random_bool(0.3),
+                ..parameters
             },
             // Little memory and few concurrent operations. Nodes neither crash nor leave. Messages
-            // are not repeated, because the repetition of a rejected save may find room.
-            "narrow" => Self {
-                profile: FaultProfile { repetition: 0.0, ..fair() },
-                deaths: false,
+            // are not repeated, because the repetition of a rejected save may find space.
+            "low-memory" => Self {
+                profile: FaultProfile { repetition: 0.0, ..churn() },
+                crashes: false,
                 leaves: false,
                 bytes_limit: ITEM_BYTES * random.random_range(5..30),
-                waiting_limit: random.random_range(2..6),
-                lasting: plan.lasting.min(ms(2_500)),
+                max_lookups: random.random_range(2..6),
+                duration: parameters.duration.min(ms(2_500)),
                 clients: 6,
-                thinking: ms(10),
-                ..plan
+                think_time: ms(10),
+                ..parameters
             },
             // One message holds at most two items.
-            "bulky" => Self {
+            "large-values" => Self {
                 padding: VALUE_LIMIT * 2 / 5,
-                replicas: plan.replicas.max(2),
-                lasting: ms(2_500),
-                nodes: plan.nodes.min(4),
-                most: 6,
-                ..plan
+                replicas: parameters.replicas.max(2),
+                duration: ms(2_500),
+                nodes: parameters.nodes.min(4),
+                max_nodes: 6,
+                ..parameters
             },
             name => panic!("there is no fault profile {name}"),
         }
@@ -158,15 +159,15 @@ impl Plan {
     pub(crate) fn config(&self, me: chord_protocol::Peer) -> Config {
         Config {
             replicas: self.replicas,
-            stabilise: PERIOD,
-            patience: PERIOD,
+            stabilize_interval: PERIOD,
+            rpc_timeout: PERIOD,
             // Fewer than the default, so that live nodes are suspected more often.
-            strikes: 2,
-            // A joining node must not start a new ring while it still asks dead contacts.
-            founds_after: Some(PERIOD * if self.guarantee == Guarantee::Always { 100 } else { 10 }),
+            max_timeouts: 2,
+            // A joining node must not start a new ring while it still tries dead contacts.
+            create_after: Some(PERIOD * if self.guarantee == Guarantee::Always { 100 } else { 10 }),
             bytes_limit: self.bytes_limit,
-            waiting_limit: self.waiting_limit,
-            ..Config::of(me, self.bits)
+            max_lookups: self.max_lookups,
+            ..Config::new(me, self.bits)
         }
     }
 }

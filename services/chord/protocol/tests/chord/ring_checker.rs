@@ -1,18 +1,19 @@
-//! The properties of a ring: one that must always hold, and those of a stable ring.
+//! Checks the properties of a simulated ring: one that must always hold, and those of a stable
+//! ring.
 
 use std::collections::BTreeMap;
 
-use chord_protocol::{Audit, Chord, Circle, Id, Interval, Key, Member};
+use chord_protocol::{Chord, Id, IdSpace, Interval, Invariants, Key, Member};
 
-pub(crate) struct Ring<'a> {
+pub(crate) struct RingChecker<'a> {
     replicas: usize,
     members: BTreeMap<Id, &'a Chord>,
-    audit: Audit<'a>,
+    invariants: Invariants<'a>,
 }
 
-impl<'a> Ring<'a> {
+impl<'a> RingChecker<'a> {
     pub(crate) fn of(
-        circle: Circle,
+        id_space: IdSpace,
         replicas: usize,
         nodes: impl Iterator<Item = &'a Chord>,
     ) -> Self {
@@ -24,8 +25,8 @@ impl<'a> Ring<'a> {
             let (successors, ready) = (chord.successors(), chord.ready() == Some(own));
             Member { node, predecessor, successors, replicas, ready }
         };
-        let audit = Audit::new(circle, members.values().map(member));
-        Self { replicas, members, audit }
+        let invariants = Invariants::new(id_space, members.values().map(member));
+        Self { replicas, members, invariants }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -33,23 +34,23 @@ impl<'a> Ring<'a> {
     }
 
     pub(crate) fn is_one(&self) -> Result<(), String> {
-        holds(&self.audit.one_ring())
+        to_result(&self.invariants.one_ring())
     }
 
-    /// Every member knows its neighbours and answers for its interval.
+    /// Every member knows its neighbours and serves its interval.
     pub(crate) fn is_linked(&self) -> Result<(), String> {
-        holds(&self.audit.successors())?;
-        holds(&self.audit.owners())
+        to_result(&self.invariants.successors())?;
+        to_result(&self.invariants.owners())
     }
 
     pub(crate) fn is_ideal(&self) -> Result<(), String> {
         self.is_linked()?;
         let finger = |id, index| self.members[&id].finger(index).map(|peer| peer.id);
-        holds(&self.audit.fingers(finger))
+        to_result(&self.invariants.fingers(finger))
     }
 
     /// Whether exactly the responsible node and its successors store the key, with the same value.
-    /// A node without room may lack a replica.
+    /// A node without space may lack a replica.
     pub(crate) fn is_replicated(&self, id: Id, key: &Key) -> Result<(), String> {
         let from = self.members.range(id..).chain(self.members.range(..id));
         let value = from.clone().find_map(|(_, node)| node.value(id, key));
@@ -57,16 +58,16 @@ impl<'a> Ring<'a> {
             let view = protocol::Protocol::view(node);
             at > 0 && node.value(id, key).is_none() && 2 * view.bytes_limit <= view.bytes
         };
-        let wrong = from.enumerate().find(|(at, (_, node))| {
+        let violations = from.enumerate().find(|(at, (_, node))| {
             let expected = value.filter(|_| *at <= self.replicas);
             node.value(id, key) != expected && !full(*at, node)
         });
-        let Some((at, (node, chord))) = wrong else { return Ok(()) };
-        let keeps = if chord.value(id, key).is_some() { "keeps" } else { "does not keep" };
-        Err(format!("n{node}, {at} after the place {id} of {}, {keeps} it", key.escape_ascii()))
+        let Some((at, (node, chord))) = violations else { return Ok(()) };
+        let stores = if chord.value(id, key).is_some() { "stores" } else { "does not store" };
+        Err(format!("n{node}, {at} after the id {id} of {}, {stores} it", key.escape_ascii()))
     }
 }
 
-fn holds(wrong: &[String]) -> Result<(), String> {
-    if wrong.is_empty() { Ok(()) } else { Err(wrong.join("; ")) }
+fn to_result(violations: &[String]) -> Result<(), String> {
+    if violations.is_empty() { Ok(()) } else { Err(violations.join("; ")) }
 }

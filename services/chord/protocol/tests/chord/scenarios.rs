@@ -2,21 +2,21 @@
 //!
 //! | command | what it does |
 //! |---|---|
-//! | `request n24 save 1 Kazan@22 text` | saves a key with the id 22, as ticket 1 |
+//! | `request n24 save 1 Kazan@22 text` | saves a key with the id 22, as request id 1 |
 //! | `request n24 find 2 Kazan@22` | finds a key; `remove` removes it |
 //! | `request n24 list 1 K 2` | lists 2 keys that begin with K; `after=Kazan@22` continues |
 //! | … `mode=recursive` | nodes forward the lookup |
 //! | `request n24 locate 3 7` | finds the node that is responsible for an id |
 //! | `request n24 leave` | makes n24 leave |
-//! | `ring` | prints the neighbours and the interval of each node |
+//! | `stabilization` | `stabilize`, `notify` (Zave's `rectify`), `check_predecessor`; ring merging |
 //! | `fingers n24` | prints its fingers |
-//! | `kept Kazan@22` | prints the nodes that store a key |
-//! | `quiet`, `news`, `lookups`, `counts` | selects the output; `news` at first |
+//! | `replicas Kazan@22` | prints the nodes that store a key |
+//! | `quiet`, `events`, `lookups`, `counts` | selects the output; `events` at first |
 //! | `lookups n24` | … of this node only |
 //!
 //! Ids have 5 bits, and each key has two replicas besides the responsible node. The first node
-//! starts the ring, and later ones join through n24, or n24 through n8. n1 has little room. Long
-//! tickets are numbered in the order in which they appear: `#p1`.
+//! starts the ring, and later ones join through n24, or n24 through n8. n1 has little memory. Long
+//! request ids are numbered in the order in which they appear: `#p1`.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -28,16 +28,15 @@ use protocol::{NodeId, Protocol as _, RequestId};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use simulator::Simulator;
-
-use crate::ms;
-use crate::simulation::{operation, peer};
 use simulator::script::Scenario;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+use crate::{ms, operation, peer};
+
+type ScriptResult<T> = Result<T, Box<dyn Error>>;
 
 const BITS: u32 = 5;
-/// Has room for one short key, and for two more as replicas.
-const NARROW: NodeId = NodeId(1);
+/// Has space for one short key, and for two more as replicas.
+const SMALL_NODE: NodeId = NodeId(1);
 const TIMEOUT: Duration = ms(3_000);
 
 #[derive(Default)]
@@ -47,7 +46,7 @@ pub(crate) struct ChordScript {
     /// The only node whose messages are printed.
     only: Option<String>,
     output: String,
-    /// Long tickets, in the order in which they appeared.
+    /// Long request ids, in the order in which they appeared.
     request_ids: Vec<String>,
 }
 
@@ -55,26 +54,26 @@ impl Scenario for ChordScript {
     type Protocol = Chord;
 
     fn make(me: NodeId, _: Vec<chord_protocol::Record>, seed: u64) -> Chord {
-        let config = Config::of(peer(me.0), BITS);
-        let bytes_limit = if me == NARROW { 100 } else { config.bytes_limit };
-        let founds_after = Some(ms(1_000));
-        let config = Config { replicas: 2, founds_after, bytes_limit, ..config };
+        let config = Config::new(peer(me.0), BITS);
+        let bytes_limit = if me == SMALL_NODE { 100 } else { config.bytes_limit };
+        let create_after = Some(ms(1_000));
+        let config = Config { replicas: 2, create_after, bytes_limit, ..config };
         let contacts = vec![peer(24), peer(8)];
         Chord::new(config, contacts, StdRng::seed_from_u64(seed))
     }
 
-    fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Outcome<Request> {
-        let verb = words.next_pos().ok_or("what is asked?")?.to_owned();
+    fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> ScriptResult<Request> {
+        let verb = words.next_pos().ok_or("missing operation")?.to_owned();
         if verb == "leave" {
             return Ok(Request::Leave);
         }
-        let request_id = RequestId(words.next_pos().ok_or("which ticket?")?.parse()?);
+        let request_id = RequestId(words.next_pos().ok_or("missing request id")?.parse()?);
         let mode = match words.take_key("mode") {
             None | Some("iterative") => Mode::Iterative,
             Some("recursive") => Mode::Recursive,
-            Some(mode) => return Err(format!("no lookup is {mode}").into()),
+            Some(mode) => return Err(format!("unknown lookup mode {mode}").into()),
         };
-        let what = words.next_pos().ok_or("of what?")?.to_owned();
+        let what = words.next_pos().ok_or("missing key or id")?.to_owned();
         let (id, key) = match verb.as_str() {
             "locate" => (Id(what.parse()?), Key::default()),
             "list" => words.take_key("after").map_or(Ok((Id(0), Key::default())), read_key)?,
@@ -84,14 +83,14 @@ impl Scenario for ChordScript {
             "locate" => Action::Locate,
             "find" => Action::Find,
             "remove" => Action::Remove,
-            "save" => Action::Save(words.next_pos().ok_or("save what?")?.to_owned().into()),
+            "save" => Action::Save(words.next_pos().ok_or("missing value")?.to_owned().into()),
             "list" => {
-                let limit = words.next_pos().ok_or("how many?")?.parse()?;
+                let limit = words.next_pos().ok_or("missing limit")?.parse()?;
                 Action::List { prefix: what.into(), limit }
             }
-            verb => return Err(format!("no client can {verb}").into()),
+            verb => return Err(format!("unknown operation {verb}").into()),
         };
-        Ok(Request::Perform(request_id, operation(id, key, action), mode, TIMEOUT))
+        Ok(Request::Execute(request_id, operation(id, key, action), mode, TIMEOUT))
     }
 
     fn command(
@@ -99,34 +98,37 @@ impl Scenario for ChordScript {
         simulator: &mut Simulator<Chord>,
         name: &str,
         words: &mut ArgumentConsumer<'_>,
-    ) -> Outcome<bool> {
+    ) -> ScriptResult<bool> {
         match name {
-            "quiet" | "news" | "lookups" | "counts" => {
+            "quiet" | "events" | "lookups" | "counts" => {
                 self.shown = name.to_owned();
                 self.only = words.next_pos().map(str::to_owned);
             }
             "ring" => {
                 for (_, node) in simulator.nodes() {
                     let (me, before) = (node.me(), node.predecessor());
-                    let before = before.map_or("nobody".into(), |peer| format!("{peer:?}"));
+                    let before = before.map_or("none".into(), |peer| format!("{peer:?}"));
                     let (phase, after) = (node.view().phase, node.successors());
                     let ready = node.ready().map_or("nothing".into(), |ready| format!("{ready:?}"));
-                    let line = format!("{me:?} {phase}: {before} before, {after:?} after");
-                    writeln!(self.output, "{line}, answers for {ready}")?;
+                    let line =
+                        format!("{me:?} {phase}: predecessor {before}, successors {after:?}");
+                    writeln!(self.output, "{line}, serves {ready}")?;
                 }
             }
             "fingers" => {
-                let id =
-                    words.next_pos().and_then(|word| word.strip_prefix('n')).ok_or("whose?")?;
+                let id = words
+                    .next_pos()
+                    .and_then(|word| word.strip_prefix('n'))
+                    .ok_or("missing node")?;
                 let node = simulator.node(NodeId(id.parse()?)).ok_or("it is down")?;
                 let fingers = (0..BITS).map(|index| node.finger(index));
                 writeln!(self.output, "n{id} {:?}", fingers.flatten().collect::<Vec<_>>())?;
             }
-            "kept" => {
-                let (id, key) = read_key(words.next_pos().ok_or("which key?")?)?;
-                let keepers = simulator.nodes().filter(|(_, node)| node.value(id, &key).is_some());
-                let keepers = keepers.map(|(_, node)| node.me()).collect::<Vec<_>>();
-                writeln!(self.output, "{}@{id} by {keepers:?}", key.escape_ascii())?;
+            "replicas" => {
+                let (id, key) = read_key(words.next_pos().ok_or("missing key")?)?;
+                let holders = simulator.nodes().filter(|(_, node)| node.value(id, &key).is_some());
+                let holders = holders.map(|(_, node)| node.me()).collect::<Vec<_>>();
+                writeln!(self.output, "{}@{id} on {holders:?}", key.escape_ascii())?;
             }
             _ => return Ok(false),
         }
@@ -137,7 +139,7 @@ impl Scenario for ChordScript {
         let mut text = std::mem::take(&mut self.output);
         for line in trace.lines() {
             if self.is_shown(line) {
-                text += &shorten_tickets(line, &mut self.request_ids);
+                text += &shorten_request_ids(line, &mut self.request_ids);
                 text.push('\n');
             }
         }
@@ -153,38 +155,38 @@ impl ChordScript {
         if is_noise || !self.only.as_ref().is_none_or(node) {
             return false;
         }
-        let news = [" notify ", " request ", " ! ", "Leave(", "Keep(", "Reconciled"];
-        let lookups = ["Step(", "Stepped(", "Perform(", "Performed(", "Route(", "Routed("];
+        let events = [" notify ", " request ", " ! ", "Leave(", "Replicate(", "Reconciled"];
+        let lookups = ["NextHop(", "Execute(", "Executed(", "Completed(", "Route(", "Routed("];
         match self.shown.as_str() {
             "quiet" => false,
             // Includes the lookups that nodes make for themselves.
-            "lookups" => has(&news) || has(&lookups),
-            "counts" => has(&["MemberCount", "Counted", "Astray"]),
-            _ => has(&news),
+            "lookups" => has(&events) || has(&lookups),
+            "counts" => has(&["MemberCount", "Counted", "OffRing"]),
+            _ => has(&events),
         }
     }
 }
 
-fn read_key(word: &str) -> Outcome<(Id, Key)> {
+fn read_key(word: &str) -> ScriptResult<(Id, Key)> {
     let (key, id) = word.split_once('@').ok_or("a key is Kazan@22")?;
     Ok((Id(id.parse()?), key.to_owned().into()))
 }
 
-fn shorten_tickets(line: &str, request_ids: &mut Vec<String>) -> String {
-    let mut parts = line.split('#');
-    let mut text = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
+fn shorten_request_ids(line: &str, request_ids: &mut Vec<String>) -> String {
+    let mut partitions = line.split('#');
+    let mut text = partitions.next().unwrap_or_default().to_owned();
+    for part in partitions {
         let end = part.find(|after: char| !after.is_ascii_digit()).unwrap_or(part.len());
         let (request_id, rest) = part.split_at(end);
         if request_id.len() <= 6 {
-            write!(text, "#{request_id}{rest}").expect("a string takes every word");
+            write!(text, "#{request_id}{rest}").expect("writing to a string cannot fail");
             continue;
         }
         let index = request_ids.iter().position(|known| known == request_id).unwrap_or_else(|| {
             request_ids.push(request_id.to_owned());
             request_ids.len() - 1
         });
-        write!(text, "#p{}{rest}", index + 1).expect("a string takes every word");
+        write!(text, "#p{}{rest}", index + 1).expect("writing to a string cannot fail");
     }
     text
 }

@@ -1,24 +1,22 @@
-//! Simulates a ring under random faults: nodes join, leave, crash, and are suspended or cut off,
-//! and messages are lost, while clients save, find and remove keys.
+//! Simulates a ring under random faults: nodes join, leave, crash, and are suspended or
+//! partitioned, and messages are lost, while clients save, find and remove keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
-use chord_protocol::{
-    Action, Chord, Circle, Event, Id, Key, Mode, Notification, Operation, Outcome, Peer, Request,
-};
-use protocol::{NodeId, Trace};
+use chord_protocol::{Chord, Event, Id, IdSpace, Key, Mode, Notification, Outcome, Request};
+use protocol::NodeId;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 use simulator::{FaultProfile, Simulator, Step};
 
-use crate::audit::Ring;
-use crate::clients::{Clients, place};
-use crate::ms;
-use crate::plan::{Guarantee, PERIOD, Plan};
-use crate::tally::Tally;
+use crate::clients::{Clients, key_id};
+use crate::event_counts::EventCounts;
+use crate::parameters::{Guarantee, PERIOD, Parameters};
+use crate::ring_checker::RingChecker;
+use crate::{ms, peer};
 
 /// Time after crashes or departures until others may follow, because keys must be replicated again.
 const REPAIR_TIME: Duration = ms(3_000);
@@ -32,8 +30,8 @@ const PARTITION_TIME: Duration = ms(1_500);
 
 pub(crate) struct Simulation {
     pub(crate) simulator: Simulator<Chord>,
-    plan: Plan,
-    circle: Circle,
+    parameters: Parameters,
+    id_space: IdSpace,
     random: StdRng,
     pool: Vec<NodeId>,
     up: BTreeSet<NodeId>,
@@ -51,50 +49,42 @@ pub(crate) struct Simulation {
     seen: BTreeMap<NodeId, Vec<Id>>,
     /// The file for the trace if the test fails.
     trace_to: Option<String>,
-    pub(crate) tally: Tally,
+    pub(crate) counts: EventCounts,
 }
 
 impl Drop for Simulation {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("its plan: {:?}", self.plan);
+            eprintln!("parameters: {:?}", self.parameters);
             if let Some(path) = &self.trace_to {
                 let written = fs::write(path, self.simulator.trace());
-                eprintln!("its trace is in {path}: {written:?}");
+                eprintln!("the trace is in {path}: {written:?}");
             }
         }
     }
 }
 
-pub(crate) fn peer(id: u64) -> Peer {
-    Peer { id: Id(id), address: format!("host-{id}:50081").into() }
-}
-
-pub(crate) fn operation(id: Id, key: impl Into<Key>, action: Action) -> Operation {
-    Operation { id, key: key.into(), action, trace: Trace::default() }
-}
-
 impl Simulation {
-    pub(crate) fn new(seed: u64, plan: Plan) -> Self {
-        let circle = Circle::new(plan.bits);
+    pub(crate) fn new(seed: u64, parameters: Parameters) -> Self {
+        let id_space = IdSpace::new(parameters.bits);
         let mut random = StdRng::seed_from_u64(seed);
         let mut pool = BTreeSet::new();
-        while pool.len() < plan.most.max(plan.nodes) {
-            pool.insert(NodeId(random.random::<u64>() & circle.last().0));
+        while pool.len() < parameters.max_nodes.max(parameters.nodes) {
+            pool.insert(NodeId(random.random::<u64>() & id_space.last().0));
         }
         let mut pool = pool.into_iter().collect::<Vec<_>>();
         pool.shuffle(&mut random);
         let contacts = pool.iter().map(|node| peer(node.0)).collect::<Vec<_>>();
         // The first node starts the ring, and joins it after a restart.
         let mut first = true;
-        let its = plan.clone();
+        let node_parameters = parameters.clone();
         let make = move |me: NodeId, _, seed| {
             let contacts = if std::mem::take(&mut first) { Vec::new() } else { contacts.clone() };
-            Chord::new(its.config(peer(me.0)), contacts, StdRng::seed_from_u64(seed))
+            Chord::new(node_parameters.config(peer(me.0)), contacts, StdRng::seed_from_u64(seed))
         };
         let mut simulation = Self {
             simulator: Simulator::new(seed, [], make),
-            circle,
+            id_space,
             random,
             pool,
             up: BTreeSet::new(),
@@ -106,13 +96,13 @@ impl Simulation {
             last_crash: None,
             last_leave: None,
             last_join: ms(0),
-            clients: Clients::new(circle, plan.guarantee, plan.padding),
+            clients: Clients::new(id_space, parameters.guarantee, parameters.padding),
             seen: BTreeMap::new(),
             trace_to: None,
-            tally: Tally::default(),
-            plan,
+            counts: EventCounts::default(),
+            parameters,
         };
-        for at in 0..simulation.plan.nodes {
+        for at in 0..simulation.parameters.nodes {
             simulation.start(simulation.pool[at]);
             simulation.run_until(simulation.simulator.now() + PERIOD, false);
         }
@@ -135,11 +125,11 @@ impl Simulation {
     }
 
     pub(crate) fn run_with_faults(&mut self) {
-        self.simulator.set_fault_profile(self.plan.profile.clone());
-        for _ in 0..self.plan.clients {
-            self.ask();
+        self.simulator.set_fault_profile(self.parameters.profile.clone());
+        for _ in 0..self.parameters.clients {
+            self.start_operation();
         }
-        self.run_until(self.simulator.now() + self.plan.lasting, true);
+        self.run_until(self.simulator.now() + self.parameters.duration, true);
     }
 
     fn run_until(&mut self, until: Duration, with_faults: bool) {
@@ -151,8 +141,12 @@ impl Simulation {
         }
     }
 
-    fn ring(&self) -> Ring<'_> {
-        Ring::of(self.circle, self.plan.replicas, self.simulator.nodes().map(|(_, node)| node))
+    fn ring(&self) -> RingChecker<'_> {
+        RingChecker::of(
+            self.id_space,
+            self.parameters.replicas,
+            self.simulator.nodes().map(|(_, node)| node),
+        )
     }
 
     /// Checks Zave's invariant if the membership or successors of this node have changed.
@@ -172,22 +166,23 @@ impl Simulation {
             None => self.seen.remove(&node),
         };
         let state = self.ring().is_one();
-        if Guarantee::Always <= self.plan.guarantee {
+        if Guarantee::Always <= self.parameters.guarantee {
             state.unwrap_or_else(|problem| panic!("{problem}"));
         } else if state.is_err() {
-            self.tally.count("not one ring");
+            self.counts.count("not one ring");
         }
     }
 
     fn change_ring(&mut self) {
         let now = self.simulator.now();
-        if self.plan.parts && self.partition_change_at <= now {
+        if self.parameters.partitions && self.partition_change_at <= now {
             self.toggle_partition();
         }
         if now < self.change_at {
             return;
         }
-        self.change_at = now + self.random.random_range(ms(0)..=self.plan.between * 2);
+        self.change_at =
+            now + self.random.random_range(ms(0)..=self.parameters.change_interval * 2);
         match self.random.random_range(0..10) {
             0..5 => {
                 let down = self.pool.iter().filter(|node| !self.up.contains(node));
@@ -196,7 +191,7 @@ impl Simulation {
                     self.start(node);
                 }
             }
-            5..8 if self.plan.leaves
+            5..8 if self.parameters.leaves
                 && self.is_quiet_since(self.last_crash)
                 && self.may_leave() =>
             {
@@ -213,7 +208,7 @@ impl Simulation {
 
     fn may_kill(&self) -> bool {
         let quiet = self.is_quiet_since(self.last_crash) && self.is_quiet_since(self.last_leave);
-        self.plan.deaths && quiet && self.leaving.is_empty()
+        self.parameters.crashes && quiet && self.leaving.is_empty()
     }
 
     /// A departure affects the nodes that still refer to the leaving one like a crash.
@@ -238,25 +233,26 @@ impl Simulation {
         self.simulator.request(node, Request::Leave);
     }
 
-    /// Crashes fewer than r nodes at once, often successive ones, starting with `named` if given.
+    /// Crashes fewer than r nodes at once, often consecutive ones, starting with `named` if given.
     fn kill(&mut self, named: Option<NodeId>) {
         let members = self.simulator.nodes().filter(|(_, node)| node.is_member());
         let members = members.map(|(node, _)| node).collect::<Vec<_>>();
-        let most = self.plan.replicas.min(members.len()).saturating_sub(1);
+        let max_crashes = self.parameters.replicas.min(members.len()).saturating_sub(1);
         // In a small ring every node has a replica, so a new node must have received its replicas.
-        let small = members.len() <= self.plan.replicas + 1;
+        let small = members.len() <= self.parameters.replicas + 1;
         // Members that joined a small ring must have learned of their other successors.
-        let required = self.plan.replicas.min(members.len() - usize::from(!members.is_empty()));
+        let required =
+            self.parameters.replicas.min(members.len() - usize::from(!members.is_empty()));
         let knows = |node: &NodeId| {
             self.simulator.node(*node).is_some_and(|node| required <= node.successors().len())
         };
         let early = small
             && (self.simulator.now() < self.last_join + LEAVE_TIME
                 || !self.clients.keys().all(|key| self.is_replicated(key)));
-        if most == 0 || early || !members.iter().all(knows) {
+        if max_crashes == 0 || early || !members.iter().all(knows) {
             return;
         }
-        let count = self.random.random_range(1..=most);
+        let count = self.random.random_range(1..=max_crashes);
         let named = members.iter().position(|member| Some(*member) == named);
         let first = named.unwrap_or_else(|| self.random.random_range(0..members.len()));
         let together = named.is_some() || self.random.random_bool(0.7);
@@ -264,7 +260,7 @@ impl Simulation {
             let at = if together { first + at } else { self.random.random_range(0..members.len()) };
             let node = members[at % members.len()];
             if self.up.remove(&node) {
-                self.tally.count("killed");
+                self.counts.count("killed");
                 self.simulator.crash(node);
                 self.last_crash = Some(self.simulator.now());
                 self.on_node_stopped(node);
@@ -272,7 +268,7 @@ impl Simulation {
         }
     }
 
-    /// Cuts a random group off from the other nodes, or ends the partition.
+    /// Partitions a random group from the other nodes, or ends the partition.
     fn toggle_partition(&mut self) {
         let shortest = if self.partitioned { ms(0) } else { PARTITION_TIME };
         self.partition_change_at =
@@ -281,7 +277,7 @@ impl Simulation {
         if self.partitioned {
             let group = self.up.iter().copied().filter(|_| self.random.random());
             self.simulator.partition(group.collect::<Vec<_>>());
-            self.tally.count("parted");
+            self.counts.count("partitioned");
         } else {
             self.simulator.heal_all_links();
         }
@@ -289,49 +285,50 @@ impl Simulation {
 
     /// A node has stopped, so its pending requests have failed.
     fn on_node_stopped(&mut self, node: NodeId) {
-        let orphans = self.clients.pending.extract_if(.., |_, pending| pending.node == node);
-        for (_, pending) in orphans.collect::<Vec<_>>() {
-            self.clients.end(&pending, None, &mut self.tally);
-            self.ask();
+        let abandoned = self.clients.pending.extract_if(.., |_, pending| pending.node == node);
+        for (_, pending) in abandoned.collect::<Vec<_>>() {
+            self.clients.end(&pending, None, &mut self.counts);
+            self.start_operation();
         }
         self.check_invariant(node);
     }
 
-    fn ask(&mut self) {
+    fn start_operation(&mut self) {
         let nodes = self.up.iter().copied().filter(|node| self.simulator.is_up(*node));
         let nodes = nodes.collect::<Vec<_>>();
         let Some(node) = nodes.choose(&mut self.random).copied() else { return };
         let (key, action) = self.clients.random_operation(&mut self.random);
-        let at = self.simulator.now() + self.random.random_range(ms(0)..=self.plan.thinking);
+        let at =
+            self.simulator.now() + self.random.random_range(ms(0)..=self.parameters.think_time);
         let mode = if self.random.random() { Mode::Recursive } else { Mode::Iterative };
         let (request_id, operation) = self.clients.begin(node, key, action);
-        self.simulator.request_at(at, node, Request::Perform(request_id, operation, mode, TIMEOUT));
+        self.simulator.request_at(at, node, Request::Execute(request_id, operation, mode, TIMEOUT));
     }
 
     fn handle(&mut self, step: Step<Chord>, with_faults: bool) {
         let node = step.node;
         for notification in step.notifications {
             match notification {
-                Notification::Performed(request_id, outcome) => {
+                Notification::Completed(request_id, outcome) => {
                     let Some(pending) = self.clients.pending.remove(&request_id) else { continue };
-                    let by = outcome.as_ref().ok().map(|performed| performed.by.node());
-                    let outcome = outcome.map(|performed| performed.outcome);
+                    let owner = outcome.as_ref().ok().map(|completed| completed.owner.node());
+                    let outcome = outcome.map(|completed| completed.outcome);
                     self.clients.check_result(&pending, &outcome);
-                    self.clients.end(&pending, Some(&outcome), &mut self.tally);
+                    self.clients.end(&pending, Some(&outcome), &mut self.counts);
                     if with_faults {
-                        self.ask();
+                        self.start_operation();
                     }
-                    // An acknowledged write must survive a crash of the node that carried it out.
+                    // An acknowledged write must survive a crash of the node that executed it.
                     let changed = matches!(outcome, Ok(Outcome::Saved | Outcome::Removed));
                     if changed {
                         self.check_replicas(&pending.key);
                     }
                     if with_faults && changed && self.may_kill() && self.random.random_bool(0.2) {
-                        self.kill(by);
+                        self.kill(owner);
                     }
                 }
                 Notification::Left => {
-                    self.tally.count("left");
+                    self.counts.count("left");
                     self.leaving.remove(&node);
                     self.up.remove(&node);
                     self.last_leave = Some(self.simulator.now());
@@ -339,7 +336,7 @@ impl Simulation {
                     self.on_node_stopped(node);
                 }
                 Notification::Joined(_) => {
-                    self.tally.count("joined");
+                    self.counts.count("joined");
                     self.last_join = self.simulator.now();
                 }
                 Notification::Event(event) => self.count_event(&event),
@@ -348,7 +345,7 @@ impl Simulation {
         self.check_invariant(node);
         if step.crashed {
             // The simulator restarts the node, which no longer knows that it was leaving.
-            self.tally.count("crashed");
+            self.counts.count("crashed");
             self.leaving.remove(&node);
             self.on_node_stopped(node);
         }
@@ -357,32 +354,32 @@ impl Simulation {
     /// Checks that an acknowledged write has enough replicas, unless the ring is changing.
     fn check_replicas(&mut self, key: &Key) {
         let now = self.simulator.now();
-        let calm = self.is_quiet_since(self.last_crash)
+        let is_stable = self.is_quiet_since(self.last_crash)
             && self.may_leave()
             && self.last_join + LEAVE_TIME <= now
-            && self.plan.guarantee == Guarantee::Always;
-        if calm {
+            && self.parameters.guarantee == Guarantee::Always;
+        if is_stable {
             assert!(self.is_replicated(key), "{} is on too few nodes", key.escape_ascii());
-            self.tally.count("copied");
+            self.counts.count("replicated");
         }
     }
 
     fn is_replicated(&self, key: &Key) -> bool {
         let Some(last) = self.clients.expected_value(key) else { return true };
-        let id = place(key, self.circle);
-        let holds = |(_, node): &(NodeId, &Chord)| node.value(id, key) == last.as_ref();
-        let holders = self.simulator.nodes().filter(holds).count();
-        self.plan.replicas.min(self.ring().len()) <= holders
+        let id = key_id(key, self.id_space);
+        let has_value = |(_, node): &(NodeId, &Chord)| node.value(id, key) == last.as_ref();
+        let holders = self.simulator.nodes().filter(has_value).count();
+        self.parameters.replicas.min(self.ring().len()) <= holders
     }
 
     fn count_event(&mut self, event: &Event) {
-        self.tally.count(match event {
-            Event::Founded => "founded",
+        self.counts.count(match event {
+            Event::RingCreated => "created",
             Event::Suspected(_) => "suspected",
-            Event::Returned(_) => "returned",
+            Event::SuspicionCleared(_) => "suspicion cleared",
             Event::Ready(_) => "ready",
             Event::Counted(_) => "counted",
-            Event::Astray => "astray",
+            Event::OffRing => "off ring",
             Event::Predecessor(_) | Event::Successor(_) => return,
         });
     }
@@ -397,16 +394,19 @@ impl Simulation {
         self.leaving.retain(|node| self.simulator.is_up(*node));
         let until = self.simulator.now() + RECOVERY_LIMIT;
         while let Err(problem) = self.has_recovered() {
-            assert!(self.simulator.now() < until, "after {RECOVERY_LIMIT:?} of calm: {problem}");
+            assert!(
+                self.simulator.now() < until,
+                "after {RECOVERY_LIMIT:?} without faults: {problem}"
+            );
             self.run_until(self.simulator.now() + PERIOD, false);
         }
         let totals = self.simulator.nodes().map(|(_, node)| protocol::Protocol::view(node).totals);
         let repaired = totals.map(|totals| totals.repaired).sum();
-        self.tally.count_many("repaired", repaired);
+        self.counts.count_many("repaired", repaired);
         for key in self.clients.keys() {
             // All nodes that have the key agree on its value.
             let members = self.simulator.nodes().filter(|(_, node)| node.is_member());
-            let id = place(key, self.circle);
+            let id = key_id(key, self.id_space);
             let value = members.map(|(_, node)| node).find_map(|node| node.value(id, key));
             self.clients.check_final_value(key, value);
         }
@@ -421,8 +421,8 @@ impl Simulation {
             return Err(format!("{} members, {up} nodes are up", ring.len()));
         }
         if !self.clients.pending.is_empty() {
-            return Err(format!("{} operations have no end", self.clients.pending.len()));
+            return Err(format!("{} operations are still pending", self.clients.pending.len()));
         }
-        self.clients.keys().try_for_each(|key| ring.is_replicated(place(key, self.circle), key))
+        self.clients.keys().try_for_each(|key| ring.is_replicated(key_id(key, self.id_space), key))
     }
 }

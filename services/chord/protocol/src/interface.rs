@@ -1,0 +1,109 @@
+//! The interface between the protocol and its driver: local requests, notifications and timers.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use protocol::RequestId;
+
+use crate::{Hop, Interval, Mode, Operation, Outcome, Peer};
+
+/// A request from a local caller, which chooses the request id.
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// Executes an operation on the ring within this time.
+    Execute(RequestId, Operation, Mode, Duration),
+    /// Cancels the request with this request id.
+    Cancel(RequestId),
+    /// Adds contacts: nodes that may belong to this ring or to another part of a partitioned ring.
+    SetContacts(Vec<Peer>),
+    /// The address of this peer belongs to another node.
+    WrongPeer(Peer),
+    /// Hands the keys over to the successor, then leaves the ring.
+    Leave,
+}
+
+/// A notification to local callers.
+#[derive(Clone, Debug)]
+pub enum Notification {
+    /// The result of [`Request::Execute`].
+    Completed(RequestId, Result<OperationResult, OperationError>),
+    /// The node has become a member.
+    Joined(Neighbours),
+    /// The node has left and handed over its keys. Follows [`Request::Leave`] once.
+    Left,
+    /// An event for logs and the console.
+    Event(Event),
+}
+
+/// The neighbours of a node that has just joined.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Neighbours {
+    /// The node itself if it is alone.
+    pub predecessor: Peer,
+    /// The node itself if it is alone.
+    pub successor: Peer,
+}
+
+/// The result of an operation, and its path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperationResult {
+    /// Never [`Outcome::Rejected`].
+    pub outcome: Outcome,
+    /// The node that executed it.
+    pub owner: Peer,
+    /// The path of the lookup, from the entry node.
+    pub path: Vec<Hop>,
+}
+
+/// Why an operation failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OperationError {
+    /// Not executed: this node or the responsible one is overloaded.
+    Busy,
+    /// Not executed: the responsible nodes have no space.
+    Full,
+    /// Not executed: this node is joining or leaving.
+    NotReady,
+    /// Not executed: no responsible node was found in time.
+    LookupFailed,
+    /// Timed out: the write may have been executed, or may still be.
+    Unknown,
+}
+
+/// An event for logs and the console.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The node started a new ring.
+    RingCreated,
+    /// The predecessor changed.
+    Predecessor(Option<Peer>),
+    /// The first successor changed.
+    Successor(Peer),
+    /// A node counts as dead.
+    Suspected(Peer),
+    /// A suspected node responded again.
+    SuspicionCleared(Peer),
+    /// The node serves this interval.
+    Ready(Interval),
+    /// The member count returned: there is one ordered ring with this many nodes.
+    Counted(u64),
+    /// The member count skipped this node, so it is an appendage: it leads to the ring, but is not
+    /// on it.
+    OffRing,
+}
+
+/// The timers of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Timer {
+    /// Starts a round of maintenance.
+    Stabilize,
+    /// The request with this request id timed out.
+    Rpc(RequestId),
+    /// The request with this request id timed out.
+    Deadline(RequestId),
+    /// Retries this lookup.
+    Retry(RequestId),
+}
+
+/// Nothing is persisted: replicas make keys durable.
+pub type Record = Infallible;
