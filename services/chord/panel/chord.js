@@ -1,7 +1,7 @@
 // Draws the Chord ring to scale: each node at its position, its key range as an arc, the fingers of
 // the selected node as chords, and the path of a lookup hop by hop.
 
-import { angle, arc, bent, fingers, point, ring, spread } from "./layout.js";
+import { angle, arc, bent, fingers, point, ring, spread } from "./geometry.js";
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
 import { count, cut, short, some, span } from "/page/format.js";

@@ -41,7 +41,7 @@ export function bent(centre, radius, from, to) {
   return `M${a.x} ${a.y}Q${x + (centre - x) * pull} ${y + (centre - y) * pull} ${b.x} ${b.y}`;
 }
 
-/** Moves angles apart to a distance of at minGap `minGap`, and keeps their order. */
+/** Moves angles apart to a distance of at least `minGap`, and keeps their order. */
 export function spread(angles, minGap) {
   const total = angles.length;
   const order = angles.map((theta, index) => ({ theta, index })).sort((a, b) => a.theta - b.theta);
@@ -90,7 +90,7 @@ export function ring(nodes) {
   return { bits: size, members };
 }
 
-/** The fingers of a member, as runs: the id, the first index and the length. Malformed ones are dropped. */
+/** The runs of equal fingers of a member: id, first index, length. Drops malformed ones. */
 export function fingers(member) {
   return list(member.view.fingers)
     .map(record)

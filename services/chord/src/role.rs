@@ -17,7 +17,7 @@ use rand::rngs::StdRng;
 
 use self::settings::{NodeConfig, NodeSettings, RegistrySettings, Source};
 use crate::id_scheme::{IdScheme, RingConfig};
-use crate::service::{LocalNode, Registration, Registry, Service, metrics};
+use crate::service::{LocalNode, Registration, Registry, Service, metrics, registry_services};
 
 /// The registry, which assigns ids.
 pub static REGISTRY: Role = Role {
@@ -56,7 +56,7 @@ async fn registry(chassis: Chassis) -> anyhow::Result<()> {
     let (id_space, lease) = settings.check()?;
     let meter = chassis.telemetry.meter();
     let registry = Registry::new(id_space, lease, chassis.events.clone(), &meter);
-    let services = registry.services(Services::default());
+    let services = registry_services(&registry);
     chassis.serve(services, registry.remove_expired()).await
 }
 

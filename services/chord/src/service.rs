@@ -210,6 +210,12 @@ impl Service {
     }
 }
 
+/// The services of a registry: its own, and the compat one.
+pub(crate) fn registry_services(registry: &Registry) -> Services {
+    let compat = compat::Process::Registry(registry.clone()).server();
+    Services::default().with(registry.server()).with(compat)
+}
+
 /// A node as the transport knows it.
 fn transport_peer(Peer { id, address }: &Peer) -> chassis::peers::Peer {
     chassis::peers::Peer { id: (*id).into(), name: id.to_string(), address: address.to_string() }

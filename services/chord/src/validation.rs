@@ -15,7 +15,7 @@ use crate::wire;
 
 /// Real counters stay below this limit, so the sum of two cannot overflow.
 const COUNTER_LIMIT: u64 = 1 << 63;
-/// The maximum number of buckets of the circle in one comparison.
+/// The maximum number of buckets in one comparison.
 const BUCKETS_LIMIT: usize = 1 << 10;
 
 /// The reason why a message is invalid.
@@ -60,7 +60,7 @@ impl RingConfig {
                 counter(count.nodes)?;
                 count.total.map_or(Ok(()), counter)?;
                 let id_space = u128::from(self.id_space.last().0) + 1;
-                ensure(count.distance <= id_space, "a distance is longer than the circle")
+                ensure(count.distance <= id_space, "a distance is longer than the id space")
             }
         }
     }
@@ -121,7 +121,7 @@ impl RingConfig {
     }
 
     fn id(&self, id: Id) -> Validation {
-        ensure(self.id_space.contains(id), "an id is not on the circle")
+        ensure(self.id_space.contains(id), "an id is outside the id space")
     }
 
     fn peer(&self, Peer { id, address }: &Peer) -> Validation {

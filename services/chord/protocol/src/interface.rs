@@ -12,7 +12,7 @@ use crate::{Hop, Interval, Mode, Operation, Outcome, Peer};
 pub enum Request {
     /// Executes an operation on the ring within this time.
     Execute(RequestId, Operation, Mode, Duration),
-    /// Cancels the request with this request id.
+    /// Cancels the request with this id.
     Cancel(RequestId),
     /// Adds contacts: nodes that may belong to this ring or to another part of a partitioned ring.
     SetContacts(Vec<Peer>),
@@ -97,9 +97,9 @@ pub enum Event {
 pub enum Timer {
     /// Starts a round of maintenance.
     Stabilize,
-    /// The request with this request id timed out.
+    /// The request to another node with this id timed out.
     Rpc(RequestId),
-    /// The request with this request id timed out.
+    /// The deadline of the local request with this id has passed.
     Deadline(RequestId),
     /// Retries this lookup.
     Retry(RequestId),

@@ -31,7 +31,7 @@ pub(crate) struct Joining {
     next: usize,
     in_progress: bool,
     /// When a contact with a smaller id last reported that it is joining too.
-    smaller_joiner_seen: Option<Duration>,
+    smaller_joiner_at: Option<Duration>,
     /// How often the timeout of its requests was doubled.
     timeout_doublings: u32,
     /// The successor, and its predecessor.
@@ -52,7 +52,8 @@ impl Chord {
             // A joining contact with a smaller id starts the ring first. The wait is limited,
             // because that contact may be configured never to start one.
             && since + wait <= now
-            && (joining.smaller_joiner_seen.is_none_or(|at| at + wait <= now) || since + 3 * wait <= now)
+            && (joining.smaller_joiner_at.is_none_or(|at| at + wait <= now)
+                || since + 3 * wait <= now)
         {
             return self.create(out);
         }
@@ -99,7 +100,7 @@ impl Chord {
         if let Phase::Joining(joining) = &mut self.phase
             && id < me
         {
-            joining.smaller_joiner_seen = Some(now);
+            joining.smaller_joiner_at = Some(now);
         }
     }
 

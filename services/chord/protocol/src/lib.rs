@@ -13,7 +13,7 @@
 //! | `interface` | local requests, notifications and timers |
 //! | `id_space` | identifiers, distances and intervals |
 //! | `join_leave` | `create` and `join`, and the voluntary departure of a node |
-//! | `stabilization` | `stabilize`, `notify` (Zave's `rectify`), `check_predecessor`; ring merging |
+//! | `stabilization` | `stabilize`, `notify` (`rectify`), `check_predecessor`; ring merging |
 //! | `failure_detector` | failure detection |
 //! | `finger_table` | the finger table, and `fix_fingers` |
 //! | `lookup` | `find_successor`, iterative and recursive, and `closest_preceding_node` |
@@ -39,7 +39,7 @@
 //! # Limits
 //!
 //! Nothing is on disk, so keys are lost if all r replicas fail at once. A node that stores twice
-//! its limit rejects further copies, so those keys have one replica fewer. During a partition, or
+//! its limit rejects further replicas, so those keys have one replica fewer. During a partition, or
 //! when a live node is suspected, two nodes may serve the same key. If both accept a value, one of
 //! the two wins on all nodes. A removed key may return if a replica was unreachable for longer than
 //! `Config::tombstone_ttl`. Nodes trust each other: a byzantine node can corrupt the ring, so the
@@ -225,9 +225,9 @@ pub struct Chord {
     primaries: BTreeMap<Id, Primary>,
     /// The successor that has accepted this node as its predecessor.
     accepted_by: Option<Id>,
-    /// The successors whose copies have been compared since this node's interval last grew.
+    /// The successors whose replicas have been compared since this node's interval last grew.
     synced: BTreeSet<Id>,
-    /// The interval for which this node serves requests.
+    /// The interval that this node serves.
     ready: Option<Interval>,
     /// Successors that are full.
     full: BTreeSet<Id>,
@@ -312,7 +312,7 @@ impl Chord {
         matches!(self.phase, Phase::Leaving(_) | Phase::Left)
     }
 
-    /// The interval for which the node serves requests, if it is ready.
+    /// The interval that the node serves, if it is ready.
     pub fn ready(&self) -> Option<Interval> {
         self.ready
     }

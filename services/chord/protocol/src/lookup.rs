@@ -35,7 +35,7 @@ pub(crate) struct Lookup {
     started_at: Duration,
     attempts: u32,
     /// The number of saves or removes that were sent and whose outcome is unknown.
-    unresolved: u32,
+    unresolved_writes: u32,
     reason: OperationError,
 }
 
@@ -108,7 +108,7 @@ impl Chord {
             excluded: Vec::new(),
             started_at: self.now,
             attempts: 0,
-            unresolved: 0,
+            unresolved_writes: 0,
             reason: OperationError::NotReady,
         };
         self.lookups.insert(request_id, lookup);
@@ -195,7 +195,7 @@ impl Chord {
         lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: false });
         match (&lookup.goal, lookup.mode) {
             (Goal::Execute(_, operation), Mode::Recursive) if first => {
-                lookup.unresolved += u32::from(operation.is_write());
+                lookup.unresolved_writes += u32::from(operation.is_write());
                 let (operation, mut path) = (operation.clone(), lookup.path.clone());
                 if let Some(hop) = path.last_mut() {
                     hop.responded = true;
@@ -235,7 +235,7 @@ impl Chord {
             return self.serve(Caller::Own(request_id), write, operation, out);
         }
         lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: false });
-        lookup.unresolved += u32::from(operation.is_write());
+        lookup.unresolved_writes += u32::from(operation.is_write());
         self.send_request(
             peer,
             PeerRequest::Execute { write, operation },
@@ -367,7 +367,7 @@ impl Chord {
         {
             hop.responded = true;
             hop.latency = Some(latency);
-            lookup.unresolved = lookup.unresolved.saturating_sub(1);
+            lookup.unresolved_writes = lookup.unresolved_writes.saturating_sub(1);
         }
         self.on_outcome(request_id, outcome, out);
     }
@@ -389,7 +389,7 @@ impl Chord {
             return self.totals.ignored += 1;
         }
         lookup.path = path;
-        lookup.unresolved -= u32::from(!late && lookup.unresolved > 0);
+        lookup.unresolved_writes -= u32::from(!late && lookup.unresolved_writes > 0);
         if let Some(expected) = current {
             self.pending.remove(&expected);
             out.disarm(Timer::Rpc(expected));
@@ -451,7 +451,7 @@ impl Chord {
     fn fail(&mut self, request_id: RequestId, error: OperationError, out: &mut Outbox<Self>) {
         let Some((caller, lookup)) = self.end(request_id, out) else { return };
         self.totals.failed += 1;
-        let error = if lookup.unresolved == 0 { error } else { OperationError::Unknown };
+        let error = if lookup.unresolved_writes == 0 { error } else { OperationError::Unknown };
         out.notify(Notification::Completed(caller, Err(error)));
         self.hand_over(out);
     }
@@ -473,7 +473,7 @@ impl Chord {
         let Some(request_id) = self.callers.get(&caller).copied() else { return };
         let (own, member) = (self.has_pending_write(request_id), self.is_member());
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
-        lookup.unresolved += u32::from(own);
+        lookup.unresolved_writes += u32::from(own);
         let error = if member { lookup.reason } else { OperationError::NotReady };
         self.fail(request_id, error, out);
     }

@@ -96,7 +96,7 @@ pub enum PeerResponse {
         missing_keys: Vec<(Id, Key)>,
         /// The items that the requester lacks.
         newer_items: Vec<Item>,
-        /// Whether it lacks more.
+        /// Whether the requester lacks more items than these.
         more: bool,
     },
 }
@@ -125,14 +125,14 @@ pub struct Fingerprint {
     pub hash: u64,
 }
 
-/// All versions of a node in a range of positions, from after one key up to another.
+/// The keys and versions of a node in a range of ids, from after one key up to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// The first position.
+    /// The first id.
     pub first: Id,
-    /// The last position.
+    /// The last id.
     pub last: Id,
-    /// Only keys after this one, by position and key.
+    /// Only keys after this one, by id and key.
     pub after: Option<(Id, Key)>,
     /// Only keys up to this one.
     pub up_to: Option<(Id, Key)>,
@@ -171,7 +171,7 @@ pub enum Body {
     },
     /// The response to an earlier request.
     Response {
-        /// The request id of the request.
+        /// The id of the request.
         request_id: RequestId,
         /// The response.
         response: PeerResponse,
@@ -180,7 +180,7 @@ pub enum Body {
     Route(Route),
     /// The result of a recursive lookup, for the node that began it.
     Routed {
-        /// The request id of that node.
+        /// The request id that the origin chose.
         request_id: RequestId,
         /// The result.
         outcome: Outcome,
@@ -215,7 +215,7 @@ impl Debug for Body {
 pub struct Route {
     /// The node that began it, and waits for [`Body::Routed`].
     pub origin: Peer,
-    /// The request id of that node.
+    /// The request id that the origin chose.
     pub request_id: RequestId,
     /// The operation for the responsible node.
     pub operation: Operation,
@@ -231,7 +231,7 @@ pub struct Route {
 pub struct MemberCount {
     /// The node that began it.
     pub origin: Peer,
-    /// The request id of that node.
+    /// The request id that the origin chose.
     pub request_id: RequestId,
     /// Nodes counted so far.
     pub nodes: u64,

@@ -77,11 +77,11 @@ impl Chord {
             Some(reason) => Outcome::Rejected(reason),
             None => {
                 let item_key = (operation.id, operation.key.clone());
-                if let Some(before) = self.writes.get_mut(&item_key)
+                if let Some(in_progress) = self.writes.get_mut(&item_key)
                     && operation.action != Action::Locate
                 {
-                    if before.waiting.len() < WAITING_LIMIT {
-                        return before.waiting.push((caller, write, operation));
+                    if in_progress.waiting.len() < WAITING_LIMIT {
+                        return in_progress.waiting.push((caller, write, operation));
                     }
                     Outcome::Rejected(Rejection::Busy)
                 } else {
@@ -98,7 +98,7 @@ impl Chord {
         self.reply(caller, outcome, out);
     }
 
-    /// Why the node must decline the operation, if it must.
+    /// Why the node must reject the operation, if it must.
     fn rejection(&self, operation: &Operation) -> Option<Rejection> {
         if !self.is_member() || !self.id_space.contains(operation.id) {
             return Some(Rejection::NotReady);

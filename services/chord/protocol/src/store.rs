@@ -1,4 +1,4 @@
-//! The items of a node, ordered by position, and their fingerprints.
+//! The items of a node, ordered by id, and their fingerprints.
 //!
 //! The identifier circle is divided into at most 1,024 equal buckets. The fingerprint of each
 //! bucket is always up to date, so that two nodes find their differences without a scan (Meyer,
@@ -26,7 +26,7 @@ const SCAN_LIMIT: usize = 16_384;
 pub(crate) struct Store {
     id_space: IdSpace,
     items: BTreeMap<(Id, Key), StoredItem>,
-    /// The sums of all buckets that have items.
+    /// The summaries of all buckets that have items.
     buckets: BTreeMap<u32, Summary>,
     /// The tombstones, by the time at which they expire.
     tombstones: BTreeMap<(Duration, Id, Key), ()>,
@@ -83,8 +83,8 @@ impl StoredItem {
     }
 }
 
-/// FNV-1a with the finaliser of SplitMix64: the same on all nodes and in all versions. The version
-/// is unique, so the value need not be hashed.
+/// FNV-1a with the finaliser of SplitMix64: the same on all nodes and in all releases. A version is
+/// unique, so the value need not be hashed.
 fn hash(id: Id, key: &[u8], version: Version) -> u64 {
     let numbers = [id.0, version.counter, version.write.origin.0, version.write.request_id.0];
     let bytes = numbers.iter().flat_map(|number| number.to_le_bytes()).chain(key.iter().copied());
@@ -191,8 +191,8 @@ impl Store {
         Some(Item { id: *id, key: key.clone(), version: stored.version, content })
     }
 
-    /// A page of the keys with values after `after`, up to the position `last`, that begin with
-    /// `prefix`. `next` is `None` on the last page.
+    /// A page of the keys with values after `after`, up to the id `last`, that begin with `prefix`.
+    /// `next` is `None` on the last page.
     pub(crate) fn list(&self, after: (Id, Key), last: Id, prefix: &[u8], limit: usize) -> Listing {
         let mut listing = Listing::default();
         let (mut bytes, mut seen) = (0, 0);
@@ -240,8 +240,8 @@ impl Store {
         all.into_iter().map(|(bucket, sum)| (bucket, sum.fingerprint)).collect()
     }
 
-    /// Sums of an interval by bucket, without empty buckets. A bucket occurs twice if the interval
-    /// ends where it begins.
+    /// Summaries of an interval by bucket, without empty buckets. A bucket occurs twice if the
+    /// interval ends where it begins.
     fn sums(&self, interval: Interval) -> Vec<(u32, Summary)> {
         let mut sums = Vec::new();
         for (first, last) in interval.ranges(self.id_space) {

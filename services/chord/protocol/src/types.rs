@@ -1,4 +1,4 @@
-//! The types of the protocol: peers, items, operations, messages, requests and notifications.
+//! The basic types: peers, items, versions, operations and their outcomes, and lookup paths.
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::Id;
 /// The id and address of a node.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Peer {
-    /// Its position on the circle.
+    /// Its position on the identifier circle.
     pub id: Id,
     /// `host:port`.
     pub address: Arc<str>,
@@ -42,7 +42,7 @@ pub type Value = Bytes;
 pub struct WriteId {
     /// The node that received the request from the caller.
     pub origin: Id,
-    /// The request id of that node.
+    /// The request id that the origin chose.
     pub request_id: RequestId,
 }
 
@@ -154,8 +154,8 @@ pub enum Action {
     Overwrite(Value),
     /// Removes the value.
     Remove,
-    /// Lists keys from after the operation's key. The order is by position, then key, so an empty
-    /// key is before all others at its position.
+    /// Lists keys from after the operation's key. The order is by id, then key, so an empty key is
+    /// before all others with its id.
     List {
         /// Only keys that begin with this.
         prefix: Key,
@@ -164,7 +164,7 @@ pub enum Action {
     },
 }
 
-/// A page of keys of one node, by position and key.
+/// A page of keys of one node, by id and key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
     /// The keys.

@@ -21,7 +21,7 @@ pub struct View {
     pub successors: Vec<Peer>,
     /// The finger table, with adjacent equal fingers combined.
     pub fingers: Vec<FingerRun>,
-    /// The interval for which it serves requests, if it is ready.
+    /// The interval that it serves, if it is ready.
     pub ready: Option<Interval>,
     /// Keys for which it is responsible.
     pub keys: u64,

@@ -28,8 +28,9 @@ fn ring(ids: &[u64], bits: u32) -> Vec<Actor> {
             "predecessor": if alone { json!(null) } else { peer(before) },
             "successors": peers(&successors), "fingers": [],
             "ready": {"after": peer(before)["id"], "to": peer(*id)["id"]},
-            "keys": 0, "replica_keys": 0, "bytes": 0, "bytes_limit": 1, "pending_writes": 0, "lookups": 0,
-            "member_count": count, "on_ring": true, "suspected": [], "totals": {"completed": 0}});
+            "keys": 0, "replica_keys": 0, "bytes": 0, "bytes_limit": 1, "pending_writes": 0,
+            "lookups": 0, "member_count": count, "on_ring": true, "suspected": [],
+            "totals": {"completed": 0}});
         Actor::new(&format!("chord/{id}"), view)
     };
     // The registry shows no view.

@@ -16,7 +16,7 @@ pub(super) struct Topology {
     pub(super) phase: Phase,
     pub(super) predecessor: Option<Peer>,
     pub(super) successors: Vec<Peer>,
-    /// The interval for which it serves requests.
+    /// The interval that it serves.
     pub(super) ready: Option<Interval>,
     pub(super) suspected: Vec<Peer>,
 }

@@ -15,7 +15,7 @@ pub enum Error {
     Unknown(String),
     /// Without effect: the request is invalid. A retry fails too.
     Invalid(String),
-    /// Without effect: there is no room for the key. Remove keys before a retry.
+    /// Without effect: there is no space for the key. Remove keys before a retry.
     Full(String),
     /// Without effect: the server does not support the request. The text gives the reason.
     Rejected(String),

@@ -30,7 +30,9 @@ fn node(channel: Channel) -> NodeServiceClient<Channel> {
 
 /// One line per request: its service and method, its response, and whether it only reads.
 macro_rules! requests {
-    ($($request:ident: $service:ident.$method:ident -> $response:ident, is_read $is_read:literal;)*) => {
+    ($(
+        $request:ident: $service:ident.$method:ident -> $response:ident, is_read $is_read:literal;
+    )*) => {
         $(impl ClientRequest for pb::$request {
             type Response = pb::$response;
             const IS_READ: bool = $is_read;

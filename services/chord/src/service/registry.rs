@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::{Events, Services};
+use chassis::Events;
 use chord_protocol::{Id, IdSpace};
 use opentelemetry::metrics::Meter;
 use proto::ensemble::chord::v1 as pb;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use super::error::status_with_reason;
-use super::{compat, locked};
+use super::locked;
 use crate::node_table::{NodeTable, RegistrationError};
 use crate::wire;
 
@@ -47,10 +47,8 @@ impl Registry {
         Self(shared)
     }
 
-    pub(crate) fn services(&self, services: Services) -> Services {
-        services
-            .with(RegistryServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT))
-            .with(compat::Process::Registry(self.clone()).server())
+    pub(super) fn server(&self) -> RegistryServiceServer<Self> {
+        RegistryServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT)
     }
 
     /// Removes nodes with expired leases. Runs until the process ends.
@@ -82,8 +80,8 @@ impl Registry {
             RegistrationError::Full => {
                 let (bits, capacity) = (self.0.id_space.bits(), locked(&self.0.table).capacity());
                 Ok(format!(
-                    "the ring is full: with m = {bits} it has at most {capacity} nodes; stop another \
-                     node, or start the registry with a larger m"
+                    "the ring is full: with m = {bits} it has at most {capacity} nodes; stop \
+                     another node, or start the registry with a larger m"
                 ))
             }
             RegistrationError::Registered(id) => Ok(format!(

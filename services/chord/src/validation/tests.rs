@@ -44,8 +44,8 @@ fn execute(id: u64, key: &'static str, action: Action) -> Validation {
 }
 
 #[test]
-fn ids_must_be_on_the_circle() {
-    let invalid = Err("an id is not on the circle");
+fn ids_must_be_in_the_id_space() {
+    let invalid = Err("an id is outside the id space");
     for (id, expected) in [(31, Ok(())), (32, invalid), (u64::MAX, invalid)] {
         let step = |excluded| PeerRequest::NextHop { id: Id(1), excluded, trace: Trace::default() };
         assert_eq!(request(step(vec![Id(1), Id(id)])), expected);
@@ -152,7 +152,7 @@ fn counters_are_limited() {
     };
     let invalid = Err("a counter is too large");
     assert_eq!(count(1, 32, Some(1)), Ok(()));
-    assert_eq!(count(1, 33, None), Err("a distance is longer than the circle"));
+    assert_eq!(count(1, 33, None), Err("a distance is longer than the id space"));
     assert_eq!((count(1 << 63, 1, None), count(1, 1, Some(1 << 63))), (invalid, invalid));
     let item = Item { version: version(1 << 63, 1), ..item(1) };
     assert_eq!(request(PeerRequest::Replicate(vec![item])), invalid);

@@ -63,7 +63,7 @@ async fn ring_of_six_matches_the_course_document() {
     }
 }
 
-/// `Registry 127.0.0.1:5000 5`, and `NodeClient 127.0.0.1:5000 127.0.0.1:5001`.
+/// `Registry 127.0.0.1:5000 5`, and `Node 127.0.0.1:5000 127.0.0.1:5001`.
 #[tokio::test]
 async fn processes_accept_the_legacy_arguments() {
     let (registry, node) = (free_address(), free_address());

@@ -1,4 +1,4 @@
-//! Compares the store with a plain map, and reconciles pairs of stores.
+//! Compares the store with a model, a plain map, and reconciles pairs of stores.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::{ITEMS_BYTES, PAGE_KEYS};
 const TOMBSTONE_TTL: Duration = Duration::from_secs(100);
 const NOW: Duration = Duration::from_secs(1_000);
 
-/// The expected content: the version, and the value or the time at which the removal is forgotten.
+/// The expected content: the version, and the value or the time at which the tombstone expires.
 type Model = BTreeMap<(Id, Key), (Version, State)>;
 type State = Result<Vec<u8>, Duration>;
 

@@ -144,7 +144,7 @@ impl ByzantineNode {
         peer(self.id().0)
     }
 
-    fn some<T>(&mut self, max: usize, mut one: impl FnMut(&mut Self) -> T) -> Vec<T> {
+    fn random_list<T>(&mut self, max: usize, mut one: impl FnMut(&mut Self) -> T) -> Vec<T> {
         (0..self.random.random_range(0..=max)).map(|_| one(self)).collect()
     }
 
@@ -182,7 +182,7 @@ impl ByzantineNode {
     }
 
     fn path(&mut self) -> Vec<Hop> {
-        self.some(200, |byzantine| Hop {
+        self.random_list(200, |byzantine| Hop {
             peer: byzantine.peer(),
             reason: byzantine.reason(),
             latency: None,
@@ -209,8 +209,9 @@ impl ByzantineNode {
             last: self.id(),
             after: self.random.random::<bool>().then(|| item_key(self)),
             up_to: self.random.random::<bool>().then(|| item_key(self)),
-            versions: self
-                .some(20, |byzantine| (byzantine.id(), byzantine.key(), byzantine.version())),
+            versions: self.random_list(20, |byzantine| {
+                (byzantine.id(), byzantine.key(), byzantine.version())
+            }),
             offer: self.random.random(),
         }
     }
@@ -231,15 +232,15 @@ impl ByzantineNode {
         let write = WriteId { origin: self.id(), request_id: RequestId(self.random.random()) };
         match self.random.random_range(0..9) {
             0 => PeerRequest::GetInfo,
-            7 => PeerRequest::PrepareLeave(self.some(20, Self::peer)),
+            7 => PeerRequest::PrepareLeave(self.random_list(20, Self::peer)),
             1 => PeerRequest::Notify,
             2 => PeerRequest::NextHop {
                 id: self.id(),
-                excluded: self.some(40, Self::id),
+                excluded: self.random_list(40, Self::id),
                 trace: Trace::default(),
             },
             3 => PeerRequest::Execute { write, operation: self.operation() },
-            4 => PeerRequest::Replicate(self.some(10, Self::item)),
+            4 => PeerRequest::Replicate(self.random_list(10, Self::item)),
             5 => PeerRequest::Compare {
                 interval: Interval::new(self.id(), self.id()),
                 fingerprint: self.fingerprint(),
@@ -247,7 +248,7 @@ impl ByzantineNode {
             6 => PeerRequest::Reconcile(self.page()),
             _ => PeerRequest::Leave {
                 predecessor: Some(self.peer()),
-                successors: self.some(20, Self::peer),
+                successors: self.random_list(20, Self::peer),
             },
         }
     }
@@ -260,7 +261,7 @@ impl ByzantineNode {
             | PeerRequest::Leave { .. } => PeerResponse::Info(NodeInfo {
                 member: self.random.random_bool(0.8),
                 predecessor: self.random.random::<bool>().then(|| self.peer()),
-                successors: self.some(40, Self::peer),
+                successors: self.random_list(40, Self::peer),
                 has_space: self.random.random(),
                 leaving: self.random.random(),
             }),
@@ -274,13 +275,13 @@ impl ByzantineNode {
             PeerRequest::Replicate(_) => PeerResponse::Replicated(self.random.random()),
             PeerRequest::Compare { .. } => PeerResponse::Compared(match self.random.random() {
                 true => None,
-                false => Some(
-                    self.some(9, |byzantine| (byzantine.random.random(), byzantine.fingerprint())),
-                ),
+                false => Some(self.random_list(9, |byzantine| {
+                    (byzantine.random.random(), byzantine.fingerprint())
+                })),
             }),
             PeerRequest::Reconcile(_) => PeerResponse::Reconciled {
-                missing_keys: self.some(9, |byzantine| (byzantine.id(), byzantine.key())),
-                newer_items: self.some(9, Self::item),
+                missing_keys: self.random_list(9, |byzantine| (byzantine.id(), byzantine.key())),
+                newer_items: self.random_list(9, Self::item),
                 more: self.random.random(),
             },
         }
@@ -341,16 +342,17 @@ impl MixedRing {
         let first = honest[0];
         let make = move |me: NodeId, _, seed| {
             let random = StdRng::seed_from_u64(seed);
-            let (me_, others) = (peer(me.0), others.clone());
+            let (own_peer, others) = (peer(me.0), others.clone());
             let (stabilize_interval, rpc_timeout) = (ms(100), ms(100));
             let config =
-                Config { stabilize_interval, rpc_timeout, ..Config::new(me_.clone(), bits) };
+                Config { stabilize_interval, rpc_timeout, ..Config::new(own_peer.clone(), bits) };
             let create_after = (me == first).then_some(ms(300));
             let config = Config { create_after, ..config };
             let chord = Chord::new(config, others.clone(), random.clone());
             if byzantine_ids.contains(&me) {
                 let (requests, view) = (Vec::new(), chord.view());
-                let byzantine = ByzantineNode { me: me_, id_space, others, random, requests, view };
+                let byzantine =
+                    ByzantineNode { me: own_peer, id_space, others, random, requests, view };
                 return Actor::Byzantine(Box::new(byzantine));
             }
             Actor::Honest(Box::new(chord))

@@ -20,7 +20,7 @@ struct History {
     uncertain: bool,
     /// Pending writes, and the number of all writes.
     pending_writes: u32,
-    changes: u64,
+    writes: u64,
     /// Whether a save was acknowledged, and whether a removal was attempted.
     saved: bool,
     removed: bool,
@@ -33,7 +33,7 @@ pub(crate) struct Pending {
     /// The value that the key must have unless a write interferes.
     expected: Option<Option<Value>>,
     /// The number of writes when the operation began.
-    changes: u64,
+    writes: u64,
     pub(crate) node: NodeId,
 }
 
@@ -100,13 +100,13 @@ impl Clients {
         if let Action::Save(value) | Action::Overwrite(value) = &action {
             history.attempted.push(value.clone());
         }
-        if changes(&action) {
+        if is_write(&action) {
             history.pending_writes += 1;
-            history.changes += 1;
+            history.writes += 1;
             history.removed |= action == Action::Remove;
         }
-        let (key_, action_, changes) = (key.clone(), action.clone(), history.changes);
-        let pending = Pending { key: key_, action: action_, expected, changes, node };
+        let (key_, action_, writes) = (key.clone(), action.clone(), history.writes);
+        let pending = Pending { key: key_, action: action_, expected, writes, node };
         self.pending.insert(request_id, pending);
         (request_id, operation(key_id(&key, self.id_space), key, action))
     }
@@ -121,12 +121,12 @@ impl Clients {
         pending: &Pending,
         outcome: &Result<Outcome, OperationError>,
     ) {
-        let Pending { key, action, expected, changes, .. } = pending;
+        let Pending { key, action, expected, writes, .. } = pending;
         let (name, history) = (key.escape_ascii(), &self.keys[key]);
         if let Ok(Outcome::Found(value)) = outcome {
             assert!(history.attempted.contains(value), "{name}: the found value was never saved");
         }
-        let Some(expected) = expected.as_ref().filter(|_| history.changes == *changes) else {
+        let Some(expected) = expected.as_ref().filter(|_| history.writes == *writes) else {
             return;
         };
         if self.guarantee < Guarantee::Always {
@@ -210,6 +210,6 @@ impl Clients {
     }
 }
 
-fn changes(action: &Action) -> bool {
+fn is_write(action: &Action) -> bool {
     matches!(action, Action::Save(_) | Action::Overwrite(_) | Action::Remove)
 }

@@ -8,7 +8,7 @@
 //! | … `mode=recursive` | nodes forward the lookup |
 //! | `request n24 locate 3 7` | finds the node that is responsible for an id |
 //! | `request n24 leave` | makes n24 leave |
-//! | `stabilization` | `stabilize`, `notify` (Zave's `rectify`), `check_predecessor`; ring merging |
+//! | `ring` | prints the neighbours and the interval of each node |
 //! | `fingers n24` | prints its fingers |
 //! | `replicas Kazan@22` | prints the nodes that store a key |
 //! | `quiet`, `events`, `lookups`, `counts` | selects the output; `events` at first |

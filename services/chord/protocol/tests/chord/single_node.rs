@@ -292,9 +292,9 @@ fn leaving_node_finishes_its_requests_and_rejects_new_ones() {
     let late = Request::Execute(RequestId(10), find, Mode::Iterative, seconds(10));
     test.handle(Input::Request(late));
     let notification = test.notifications.pop();
-    let rejected = Err(OperationError::NotReady);
+    let error = Err(OperationError::NotReady);
     assert!(
-        matches!(&notification, Some(Notification::Completed(RequestId(10), it)) if *it == rejected),
+        matches!(&notification, Some(Notification::Completed(RequestId(10), it)) if *it == error),
         "{notification:?}"
     );
     test.requests.push(execute);
@@ -523,9 +523,9 @@ fn error_at_timeout(mut test: TestNode) -> OperationError {
 
 #[test]
 fn write_without_response_has_an_unknown_outcome() {
-    let mut silent = with_request(20, save(), Mode::Iterative);
-    silent.time_out_all();
-    assert_eq!(error_at_timeout(silent), OperationError::Unknown);
+    let mut timed_out = with_request(20, save(), Mode::Iterative);
+    timed_out.time_out_all();
+    assert_eq!(error_at_timeout(timed_out), OperationError::Unknown);
     // The write waits for its replicas.
     assert_eq!(
         error_at_timeout(with_request(12, save(), Mode::Iterative)),
