@@ -37,7 +37,7 @@ spec:
           livenessProbe: *probe
           # Ready while it is a member of the group.
           readinessProbe: *probe
-          # No limit on processor time: a node that is throttled looks dead.
+          # No limit on CPU time: a node that is throttled looks dead.
           resources:
             requests:
               cpu: 50m

@@ -9,7 +9,7 @@ spec:
   replicas: 3
   serviceName: tokenring-nodes
   podManagementPolicy: Parallel
-  # A node must know which fencing numbers it may have used.
+  # A node must know which fencing tokens it may have used.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain

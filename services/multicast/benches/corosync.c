@@ -1,6 +1,6 @@
 // A client of Corosync, which has only a library for C. It starts when three members have joined,
-// multicasts messages of 64 bytes for some seconds, with up to 500 on their way, and prints how
-// many messages it received in a second, and the longest pause between two in milliseconds.
+// multicasts messages of 64 bytes for some seconds, with up to 500 in flight, and prints how
+// many messages it received per second, and the longest pause between two in milliseconds.
 #include <corosync/cpg.h>
 #include <poll.h>
 #include <stdio.h>
@@ -12,7 +12,7 @@
 enum { MEMBERS = 3, WINDOW = 500, DEADLINE_SECONDS = 60 };
 
 static size_t members;
-static long received, on_their_way;
+static long received, in_flight;
 static double last, longest;
 
 static double now(void) {
@@ -26,7 +26,7 @@ static void deliver(cpg_handle_t handle, const struct cpg_name *group, uint32_t 
   double time = now();
   if (received++ && time - last > longest) longest = time - last;
   last = time;
-  if (pid == (uint32_t)getpid()) on_their_way--;
+  if (pid == (uint32_t)getpid()) in_flight--;
 }
 
 static void change(cpg_handle_t handle, const struct cpg_name *group,
@@ -51,9 +51,9 @@ int main(int count, char **arguments) {
   while (members < MEMBERS) cpg_dispatch(handle, CS_DISPATCH_ONE);
   double start = now();
   while (now() < start + seconds) {
-    while (on_their_way < WINDOW &&
+    while (in_flight < WINDOW &&
            cpg_mcast_joined(handle, CPG_TYPE_AGREED, &message, 1) == CS_OK)
-      on_their_way++;
+      in_flight++;
     poll(&ready, 1, 1);
     cs_error_t error = cpg_dispatch(handle, CS_DISPATCH_ALL);
     if (error != CS_OK && error != CS_ERR_TRY_AGAIN) {

@@ -1,26 +1,26 @@
 #!/bin/sh
 # Runs three nodes of Corosync with a client each, and prints what the clients measure:
 #
-#   unshare --map-root-user --net --fork --pid --kill-child corosync.sh FOLDER SECONDS LAST_SECONDS
+#   unshare --map-root-user --net --fork --pid --kill-child corosync.sh DIRECTORY SECONDS LAST_SECONDS
 #
 # The last client ends after LAST_SECONDS, and its node is killed then. Each node has a host name,
-# by which it finds itself in the list of nodes, and folders of its own.
+# by which it finds itself in the list of nodes, and directories of its own.
 set -eu
-folder=$1 seconds=$2 last_seconds=$3 node=${4:-}
+directory=$1 seconds=$2 last_seconds=$3 node=${4:-}
 
 if [ -z "$node" ]; then
   ip link set lo up
   for node in 1 2 3; do ip address add "10.0.0.$node/32" dev lo; done
-  unshare --uts --mount "$0" "$folder" "$seconds" "$last_seconds" 1 &
-  unshare --uts --mount "$0" "$folder" "$seconds" "$last_seconds" 2 &
-  unshare --uts --mount "$0" "$folder" "$last_seconds" "$last_seconds" 3 &
+  unshare --uts --mount "$0" "$directory" "$seconds" "$last_seconds" 1 &
+  unshare --uts --mount "$0" "$directory" "$seconds" "$last_seconds" 2 &
+  unshare --uts --mount "$0" "$directory" "$last_seconds" "$last_seconds" 3 &
   wait
   exit
 fi
 
 hostname "n$node"
-# The folder may lie below /tmp.
-cd "$folder"
+# The directory may lie below /tmp.
+cd "$directory"
 for mount in /dev/shm /etc /run /tmp /var; do mount -t tmpfs tmpfs $mount; done
 mkdir -p /etc/libqb /etc/corosync /var/lib/corosync
 ln -s /run /var/run

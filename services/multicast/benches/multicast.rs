@@ -20,7 +20,7 @@ const NODES: usize = 3;
 const DEADLINE: Duration = Duration::from_secs(10);
 /// 64 bytes.
 const TEXT: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-/// Messages that a sender has on their way, as in `corosync.c`.
+/// Messages that a sender has in flight, as in `corosync.c`.
 const WINDOW: usize = 500;
 const PEER: &str = "Corosync";
 
@@ -29,8 +29,8 @@ const PEER: &str = "Corosync";
 struct Cli {
     #[command(flatten)]
     options: Options<Part>,
-    /// The folder of Corosync and its client, as `scripts/bench` makes it
-    #[arg(long, value_name = "FOLDER")]
+    /// The directory of Corosync and its client, as `scripts/bench` makes it
+    #[arg(long, value_name = "DIRECTORY")]
     corosync: PathBuf,
 }
 
@@ -61,9 +61,9 @@ impl Cli {
 enum Part {
     /// Messages per second with one sender on each node
     Rate,
-    /// The time from the death of a node until the others deliver again
+    /// The time from the crash of a node until the others deliver again
     Failover,
-    /// Memory and processor time without messages
+    /// Memory and CPU time without messages
     Idle,
 }
 
@@ -134,7 +134,7 @@ async fn rate(cli: &Cli, round: Duration, rounds: usize) -> anyhow::Result<Vec<S
         rates.push(Spread::of(delivered).median / round.as_secs_f64());
     }
     let mut section = Section::new("three senders, 64 bytes", PEER);
-    let delivered = Figure::new("delivered by each node", "a second", Spread::of(rates).median);
+    let delivered = Figure::new("delivered by each node", "per second", Spread::of(rates).median);
     let delivered = delivered.against(Spread::of(peer).median);
     section.add(delivered.goal(Goal::RatioAtLeast(0.7)));
     let memory = usage::largest_memory(&group.nodes)?.resident;

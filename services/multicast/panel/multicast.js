@@ -1,5 +1,5 @@
-// Draws the chat beside a Lamport diagram: a line for each node, a dot for each message at the clock
-// of its sender, and lines to the clocks at which the others received it.
+// Draws the chat beside a Lamport diagram: a line for each node, a dot for each message at the
+// clock of its sender, and lines to the clocks at which the others received it.
 
 import { Keyed, element, field, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { cut } from "/page/format.js";
@@ -17,23 +17,23 @@ export class Drawing {
     this.app = app;
     this.messages = new Map();
     this.lines = svg("g", { "aria-hidden": "true" });
-    this.tokens = svg("g");
+    this.glyphs = svg("g");
     this.picture = svg(
       "svg.picture#multicast-diagram",
       { role: "group", "aria-label": "The Lamport diagram: arrow keys walk among the nodes" },
       this.lines,
-      this.tokens,
+      this.glyphs,
     );
     this.keyed = new Keyed(
-      this.tokens,
+      this.glyphs,
       (_key, { node }) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: unit() * 1.2,
           label: false,
         }),
-      (token, { node, spot }) => {
-        token.place(spot);
-        token.update(node, app.now, app.chosen === node.key);
+      (glyph, { node, spot }) => {
+        glyph.place(spot);
+        glyph.update(node, app.now, app.chosen === node.key);
       },
       leave,
     );
@@ -49,7 +49,7 @@ export class Drawing {
     this.keyedLines = new Keyed(
       this.chat,
       () => element("li"),
-      (made, message) => drawLine(made, message),
+      (row, message) => drawLine(row, message),
     ).inOrder();
     this.name = element("input#multicast-name", { value: "guest", maxlength: 64 });
     this.text = element("input#multicast-text", { required: true, autocomplete: "off" });
@@ -109,13 +109,17 @@ export class Drawing {
     this.draw(nodes, width);
   }
 
-  /** Adds what a node shows of the latest messages. */
+  /** Adds the latest messages in a node's view. */
   collect(node) {
     for (const each of list(record(node.view).batches).map(record)) {
-      const place = [each.founded, each.clock, each.sender].map((part) => number(part));
-      const key = place.join("/");
+      const timestamp = {
+        epoch: number(each.epoch),
+        clock: number(each.clock),
+        sender: number(each.sender),
+      };
+      const key = `${timestamp.epoch}/${timestamp.clock}/${timestamp.sender}`;
       const known = this.messages.get(key);
-      const message = known ?? { key, place, received: new Map(), delivered: false };
+      const message = known ?? { key, timestamp, received: new Map(), delivered: false };
       const members = list(each.members).map((member) => text(member));
       Object.assign(message, { name: text(each.name), text: text(each.text), members });
       message.delivered ||= each.delivered === true;
@@ -132,7 +136,7 @@ export class Drawing {
     const senders = new Map(nodes.map((node) => [number(Number(/\d*$/.exec(node.name)[0])), node]));
     const messages = [...this.messages.values()].slice(-DRAWN);
     const clocks = new Set(
-      messages.flatMap(({ place, received }) => [place[1], ...received.values()]),
+      messages.flatMap(({ timestamp, received }) => [timestamp.clock, ...received.values()]),
     );
     const sorted = [...clocks].sort((a, b) => a - b);
     const step = (width - left - size * 2) / Math.max(1, sorted.length - 1);
@@ -145,11 +149,11 @@ export class Drawing {
     const drawn = [...rows.values()].map((y) =>
       svg("line.tick", { x1: left, x2: width, y1: y, y2: y }),
     );
-    for (const { place, received, delivered, name, text: said, members } of messages) {
-      const sender = senders.get(place[2]);
+    for (const { timestamp, received, delivered, name, text: content, members } of messages) {
+      const sender = senders.get(timestamp.sender);
       if (!sender) continue;
-      const [from, y] = [x.get(place[1]), rows.get(sender.key)];
-      const colour = `var(--s${place[2] % 8})`;
+      const [from, y] = [x.get(timestamp.clock), rows.get(sender.key)];
+      const colour = `var(--s${timestamp.sender % 8})`;
       for (const [key, clock] of received) {
         if (key === sender.key || !rows.has(key)) continue;
         const to = { x2: x.get(clock), y2: rows.get(key) };
@@ -162,28 +166,27 @@ export class Drawing {
         r: size * 0.35,
         style: { fill, stroke: colour },
       });
-      const words = members.length > 0 ? `members ${members.join(", ")}` : `${name}: ${said}`;
-      dot.append(setText(svg("title"), `clock ${place[1]}, ${words}`));
+      const words = members.length > 0 ? `members ${members.join(", ")}` : `${name}: ${content}`;
+      dot.append(setText(svg("title"), `clock ${timestamp.clock}, ${words}`));
       const label = { class: "log-head", x: from, y: y - size * 0.7, "text-anchor": "middle" };
-      drawn.push(dot, setText(svg("text", label), place[1]));
+      drawn.push(dot, setText(svg("text", label), timestamp.clock));
     }
     this.lines.replaceChildren(...drawn);
   }
 }
 
-/** Compares messages by their place in the total order. */
-function compare(one, other) {
-  const at = one.place.findIndex((part, index) => part !== other.place[index]);
-  return at < 0 ? 0 : one.place[at] - other.place[at];
+/** Compares messages by their Lamport timestamps. */
+function compare({ timestamp: one }, { timestamp: other }) {
+  return one.epoch - other.epoch || one.clock - other.clock || one.sender - other.sender;
 }
 
-function drawLine(made, message) {
-  if (made.shown === message) return;
-  made.shown = message;
-  const said =
+function drawLine(row, message) {
+  if (row.shown === message) return;
+  row.shown = message;
+  const content =
     message.members.length > 0
       ? `the members are ${message.members.join(", ")}`
       : [element("b", cut(message.name, 20)), ` ${message.text}`];
-  const clock = element("span.soft.numbers", message.place[1]);
-  made.replaceChildren(clock, element("span", said));
+  const clock = element("span.soft.numbers", message.timestamp.clock);
+  row.replaceChildren(clock, element("span", content));
 }

@@ -1,4 +1,4 @@
-//! The guarantees of the group, checked on what its nodes show.
+//! Checks the guarantees of the group on the views of its nodes.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use command::checks::{
 };
 use serde_json::Value;
 
-/// Batches that are remembered.
-const BATCH_LIMIT: usize = 10_000;
-/// The most items of a list in a view.
-const SHOWN_LIMIT: usize = 100;
+/// The maximum number of recorded batches.
+const MAX_BATCHES: usize = 10_000;
+/// The maximum length of a list in a view.
+const MAX_LIST_LENGTH: usize = 100;
 
 /// The checks of all guarantees.
 pub(crate) fn all() -> Box<dyn Checks> {
     Box::new(GroupChecks {
         order: Verdict::new(
-            "multicast/one-order",
+            "multicast/total-order",
             "All members deliver the same messages in the same order",
         ),
         majority: Verdict::new(
@@ -27,38 +27,47 @@ pub(crate) fn all() -> Box<dyn Checks> {
     })
 }
 
-/// The place of a batch in the total order.
-type Place = (u64, u64, u64);
+/// The position of a batch in the total order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Timestamp {
+    epoch: u64,
+    clock: u64,
+    sender: u64,
+}
 
 #[derive(Debug)]
 struct GroupChecks {
     order: Verdict,
     majority: Verdict,
-    /// For each delivered batch the hash of its text, and the place of the one before it.
-    known: BTreeMap<Place, (u64, Place)>,
+    /// The hash of the text of each delivered batch, and the timestamp of its predecessor.
+    known: BTreeMap<Timestamp, (u64, Timestamp)>,
 }
 
 impl GroupChecks {
     /// Compares the delivered batches of a node with what others have delivered.
     fn check_order(&mut self, view: &Value) -> Option<Result<(), String>> {
-        let delivered = list(view.get("batches")?, SHOWN_LIMIT, |batch| {
-            let place = (field(batch, "founded")?, field(batch, "clock")?, field(batch, "sender")?);
-            Some((batch["delivered"] == true, place, hash(batch["text"].as_str()?)))
+        let delivered = list(view.get("batches")?, MAX_LIST_LENGTH, |batch| {
+            let timestamp = Timestamp {
+                epoch: field(batch, "epoch")?,
+                clock: field(batch, "clock")?,
+                sender: field(batch, "sender")?,
+            };
+            Some((batch["delivered"] == true, timestamp, hash(batch["text"].as_str()?)))
         })?;
         let mut result = None;
         let mut delivered = delivered.into_iter().filter(|(is_delivered, ..)| *is_delivered);
         let (_, mut before, _) = delivered.next()?;
-        for (_, place, text) in delivered {
+        for (_, timestamp, text) in delivered {
             let now = (text, before);
-            let known = *self.known.entry(place).or_insert(now);
-            before = place;
+            let known = *self.known.entry(timestamp).or_insert(now);
+            before = timestamp;
             if known != now {
-                let clock = place.1;
+                let clock = timestamp.clock;
                 return Some(Err(format!("t{clock} differs from what another member delivered")));
             }
             result = Some(Ok(()));
         }
-        while self.known.len() > BATCH_LIMIT {
+        while self.known.len() > MAX_BATCHES {
             self.known.pop_first();
         }
         result
@@ -68,18 +77,20 @@ impl GroupChecks {
 impl Checks for GroupChecks {
     fn observe(&mut self, time: Time, node: &Observation, changes: Changes, _: &Processes) {
         let Some(view) = node.view.filter(|_| changes.view) else { return };
-        let evidence = |why: String| format!("{}: {why}", node.key);
+        let evidence = |reason: String| format!("{}: {reason}", node.key);
         if let Some(result) = self.check_order(view) {
             self.order.judge(time.at, result.err().map(evidence));
         }
-        let members = view.get("members").and_then(|members| list(members, SHOWN_LIMIT, number));
+        let members =
+            view.get("members").and_then(|members| list(members, MAX_LIST_LENGTH, number));
         if let (Some(nodes), Some(members), true) =
             (field(view, "nodes"), members, view["phase"] == "member")
         {
             let members = members.len() as u64;
             let is_minority = members <= nodes / 2;
-            let why = is_minority.then(|| evidence(format!("{members} members of {nodes} nodes")));
-            self.majority.judge(time.at, why);
+            let reason =
+                is_minority.then(|| evidence(format!("{members} members of {nodes} nodes")));
+            self.majority.judge(time.at, reason);
         }
     }
 
@@ -106,7 +117,7 @@ mod tests {
         for (key, batches) in ["multicast/1", "multicast/2"].into_iter().zip(nodes) {
             let batch = |(clock, text): &(u64, &str)| {
                 json!({
-                    "founded": 0, "clock": clock, "sender": 1, "delivered": true, "text": text,
+                    "epoch": 0, "clock": clock, "sender": 1, "delivered": true, "text": text,
                 })
             };
             let batches = batches.iter().map(batch).collect::<Vec<_>>();

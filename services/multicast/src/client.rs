@@ -1,5 +1,5 @@
-//! The typed client. It goes on with another node when one fails, and neither loses nor repeats
-//! messages then: nodes recognise repeated posts, and watchers continue where they were.
+//! The typed client. It fails over to another node without losing or duplicating messages, because
+//! nodes detect duplicate posts and a watch resumes at its last position.
 
 use std::time::Duration;
 
@@ -9,33 +9,33 @@ use proto::ensemble::multicast::v1::multicast_service_client::MulticastServiceCl
 use tokio::time::timeout;
 use tonic::{Request, Streaming};
 
-/// The size of the texts that are sent with one request, in bytes.
-const REQUEST_LIMIT: usize = 30 << 10;
+/// The maximum size of the texts in one request, in bytes.
+const MAX_REQUEST_BYTES: usize = 30 << 10;
 /// What a node adds to the size of each text.
 const TEXT_HEADER: usize = 32;
-/// A node that is silent for this long is frozen or unreachable.
-const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+/// A node that does not respond for this long is paused or unreachable.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A client of the group. Clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Client(pub AnyNode);
 
 impl Client {
-    /// A new author, who sends one request after another.
+    /// Creates an author, which sends one request at a time.
     pub fn author(&self, name: &str) -> Author {
-        Author { client: self.clone(), id: chassis::seed(), number: 0, name: name.to_owned() }
+        Author { client: self.clone(), id: chassis::seed(), sequence: 0, name: name.to_owned() }
     }
 
-    /// Watches what is delivered, from about the `latest` earlier messages on.
+    /// Watches the delivered batches, starting with about `latest` earlier messages.
     pub fn watch(&self, latest: u32) -> Watch {
         Watch { client: self.clone(), latest, after: None, stream: None }
     }
 
-    /// The state of the first node that answers.
+    /// Returns the state of the first node that responds.
     ///
     /// # Errors
     ///
-    /// No node answers.
+    /// No node responds.
     pub async fn status(&self) -> Result<pb::GetStatusResponse, CallError> {
         let status = self.0.call(|channel, left| async move {
             let message = request(pb::GetStatusRequest {}, left);
@@ -45,19 +45,19 @@ impl Client {
     }
 }
 
-/// The number of events since the group was founded.
+/// Returns the Lamport clock of a position without its epoch.
 pub fn clock_count(position: pb::Position) -> u32 {
     position.clock as u32
 }
 
-/// Someone who writes. Everyone reads the texts in the order in which they were sent.
+/// A sender of texts. They are delivered in the order in which it sends them.
 #[derive(Debug)]
 pub struct Author {
     client: Client,
-    /// A random number.
+    /// A random number that identifies the author.
     pub id: u64,
-    /// The number of the last request.
-    pub number: u64,
+    /// The sequence number of the last request.
+    pub sequence: u64,
     name: String,
 }
 
@@ -74,21 +74,22 @@ impl Author {
             let mut size = 0;
             let fits = rest.iter().take_while(|text| {
                 size += text.len() + TEXT_HEADER;
-                size <= REQUEST_LIMIT
+                size <= MAX_REQUEST_BYTES
             });
             let (now, later) = rest.split_at(fits.count().max(1));
             rest = later;
-            self.number += 1;
+            self.sequence += 1;
             let message = pb::SendRequest {
                 author: self.id,
-                number: self.number,
+                sequence: self.sequence,
                 name: self.name.clone(),
                 texts: now.to_vec(),
             };
             let sent = self.client.0.call(|channel, left| {
                 let message = request(message.clone(), left);
                 async move {
-                    within(SILENCE_LIMIT, MulticastServiceClient::new(channel).send(message)).await
+                    within(RESPONSE_TIMEOUT, MulticastServiceClient::new(channel).send(message))
+                        .await
                 }
             });
             sent.await?;
@@ -97,7 +98,7 @@ impl Author {
     }
 }
 
-/// Reads what is delivered.
+/// A subscription to the delivered batches.
 #[derive(Debug)]
 pub struct Watch {
     client: Client,
@@ -108,34 +109,34 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Begins to watch. Later messages are not missed.
+    /// Opens the stream. No message that is delivered afterwards is missed.
     ///
     /// # Errors
     ///
-    /// No node answers.
+    /// No node responds.
     pub async fn open(&mut self) -> Result<(), CallError> {
         let message = pb::WatchRequest { after: self.after, latest: self.latest };
         let stream = self.client.0.call(|channel, _| async move {
             let mut client = MulticastServiceClient::new(channel);
             // The request has no deadline, because the stream lasts.
-            within(SILENCE_LIMIT, client.watch(Request::new(message))).await
+            within(RESPONSE_TIMEOUT, client.watch(Request::new(message))).await
         });
         self.stream = Some(stream.await?);
         Ok(())
     }
 
-    /// The next batch. A call that is cancelled loses nothing.
+    /// Returns the next batch. It is cancel-safe.
     ///
     /// # Errors
     ///
-    /// No node answers.
+    /// No node responds.
     pub async fn next(&mut self) -> Result<pb::WatchResponse, CallError> {
         loop {
             let Some(stream) = &mut self.stream else {
                 self.open().await?;
                 continue;
             };
-            match timeout(SILENCE_LIMIT, stream.message()).await {
+            match timeout(RESPONSE_TIMEOUT, stream.message()).await {
                 Ok(Ok(Some(response))) if response.position.is_some() => {
                     self.after = response.position;
                     return Ok(response);

@@ -6,7 +6,7 @@ use chassis::client::AnyNode;
 use clap::Parser;
 use command::bytes::shown;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
-use multicast_protocol::POST_LIMIT;
+use multicast_protocol::MAX_POST_BYTES;
 use serde_json::{Value, json};
 
 use crate::PANEL;
@@ -119,12 +119,12 @@ async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> R
             rest.drain(..end);
             let lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);
             author.send(&lines.collect::<Vec<_>>()).await?;
-            if rest.len() > POST_LIMIT {
-                let problem = format!("a line of the input is longer than {POST_LIMIT} bytes");
+            if rest.len() > MAX_POST_BYTES {
+                let problem = format!("a line of the input is longer than {MAX_POST_BYTES} bytes");
                 return Err(Failure::new(problem).remedy("split it, for example with fold"));
             }
             if input.is_empty() {
-                return Ok::<u64, Failure>(author.number);
+                return Ok::<u64, Failure>(author.sequence);
             }
         }
     });
@@ -136,7 +136,7 @@ async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> R
                 let batch = batch?;
                 print(session, &batch, usize::MAX).await;
                 let own = batch.posts.iter().filter(|post| post.author == me);
-                last_seen = own.map(|post| post.number).max().unwrap_or(last_seen);
+                last_seen = own.map(|post| post.sequence).max().unwrap_or(last_seen);
                 if batch.incomplete {
                     // Own messages may be among the missing ones.
                     last_seen = u64::MAX;
@@ -176,16 +176,16 @@ async fn print(session: &Session, batch: &WatchResponse, limit: usize) -> usize 
 async fn members(session: &Session) -> Result<(), Failure> {
     let nodes = session.views("multicast-node").await;
     if nodes.iter().all(|(_, view)| view.is_none()) {
-        return Err(Failure::new("no node answers").unreachable());
+        return Err(Failure::new("no node responds").unreachable());
     }
     let mut table = Table::new(["NODE", "STATE", "VIEW", "MEMBERS", "CLOCK"]);
     let mut rows = Vec::new();
     for (node, state) in nodes {
         let state = state.unwrap_or_default();
         let (name, colour) = match state["phase"].as_str() {
-            None => ("no answer", Colour::Red),
+            None => ("no response", Colour::Red),
             Some("member") => ("member", Colour::Green),
-            Some("cut_off") => ("cut off", Colour::Red),
+            Some("no_quorum") => ("no quorum", Colour::Red),
             Some(_) => ("joining", Colour::Yellow),
         };
         let members = state["members"].as_array().into_iter().flatten().filter_map(Value::as_u64);

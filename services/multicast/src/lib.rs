@@ -1,5 +1,5 @@
-//! A chat in which everyone reads the same messages in the same order, while nodes crash, freeze,
-//! are cut off and return.
+//! A chat on total order broadcast: all clients read the same messages in the same order, while
+//! nodes crash, pause, are partitioned and rejoin.
 //!
 //! The algorithm is in the crate `multicast-protocol`, which does no I/O. This crate runs it.
 

@@ -15,8 +15,8 @@ use crate::client::Client;
 use crate::service::{NodeList, Service};
 
 /// More nodes make each message slower, because all of them acknowledge it.
-const NODES_LIMIT: usize = 15;
-/// What a node keeps for returning ones, in bytes.
+const MAX_NODES: usize = 15;
+/// The history that a node keeps for rejoining nodes, in bytes.
 const HISTORY_LIMIT: usize = 1 << 20;
 
 chassis::settings! {
@@ -33,10 +33,10 @@ chassis::settings! {
         group: String = "ensemble",
         /// The time between two heartbeats, in milliseconds.
         heartbeat_ms: u64 = "100",
-        /// A node that is silent for this long is removed from the group, in milliseconds.
+        /// Time without a heartbeat after which a node is removed from the view, in milliseconds.
         suspect_ms: u64 = "500",
         /// Mean time between two random words that this node sends, in milliseconds; 0 for none. If
-        /// unset, a node with a file of peers asks in the terminal.
+        /// unset, a node with a file of peers prompts for it.
         word_ms: Option<u64> = "",
     }
 }
@@ -110,11 +110,11 @@ fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
         }
     }
     ensure!(!nodes.is_empty(), "there are no nodes: write NAME=HOST:PORT,…");
-    ensure!(nodes.len() <= NODES_LIMIT, "{} nodes; at most {NODES_LIMIT}", nodes.len());
+    ensure!(nodes.len() <= MAX_NODES, "{} nodes; at most {MAX_NODES}", nodes.len());
     Ok(nodes.into_values().collect())
 }
 
-/// Sends random words and prints all messages, like the course's program.
+/// Sends random words and prints all messages, as in the course document (`docs/origin.md`).
 fn generate_words(chassis: &Chassis, settings: &Settings, me: &Peer) -> anyhow::Result<()> {
     let address = std::slice::from_ref(&me.address);
     let node =
@@ -142,7 +142,7 @@ fn generate_words(chassis: &Chassis, settings: &Settings, me: &Peer) -> anyhow::
     }
     let mut words = Words::new(Duration::from_millis(settings.word_ms.unwrap_or(1_000)))?;
     let mut author = client.author(&me.name);
-    let is_yes = |answer: String| ["y", "yes", "start"].contains(&&*answer.to_lowercase());
+    let is_yes = |reply: String| ["y", "yes", "start"].contains(&&*reply.to_lowercase());
     tokio::spawn(async move {
         if let Some(prompt) = &mut prompt
             && !prompt.ask("Start generating words? y/n").await.is_ok_and(is_yes)

@@ -8,8 +8,8 @@ use chassis::peers::{Hooks, Peer, Peers};
 use chassis::server::status::{invalid, status_with_reason};
 use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown};
 use multicast_protocol::{
-    Batch, Clock, History, Message, Multicast, Notification, POST_LIMIT, Phase, Post, Request,
-    Stamp,
+    Batch, Clock, History, MAX_POST_BYTES, Message, Multicast, Notification, Phase, Post, PostId,
+    Request, Timestamp,
 };
 use proto::ensemble::multicast::v1 as pb;
 use proto::ensemble::multicast::v1::get_status_response::Phase as PbPhase;
@@ -21,15 +21,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
-/// What a node keeps for watchers that are slow or were away, in bytes.
+/// The history that a node keeps for slow or reconnecting watchers, in bytes.
 const HISTORY_LIMIT: usize = 16 << 20;
-/// Responses that wait for a slow watcher.
-const RESPONSE_LIMIT: usize = 16;
-/// Batches that a watcher takes at once.
+/// The maximum number of responses that are buffered for a slow watcher.
+const MAX_BUFFERED_RESPONSES: usize = 16;
+/// The number of batches that a watcher reads from the history at once.
 const CHUNK: usize = 16;
-const NAME_LIMIT: usize = 64;
-/// A watcher receives something at least this often.
-const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_NAME_BYTES: usize = 64;
+/// A watcher receives a response at least this often.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The service of one process. Clones share it.
 #[derive(Clone)]
@@ -38,10 +38,10 @@ pub(crate) struct Service(Arc<Shared>);
 struct Shared {
     inbox: Inbox<Multicast>,
     peers: Peers<Multicast>,
-    /// Author and number of the posts whose callers wait. They receive whether it was delivered.
-    callers: Mutex<BTreeMap<(u64, u64), oneshot::Sender<bool>>>,
+    /// The posts whose clients wait. Each client receives whether its post was delivered.
+    waiters: Mutex<BTreeMap<PostId, oneshot::Sender<bool>>>,
     history: Mutex<History>,
-    last: watch::Sender<Stamp>,
+    last: watch::Sender<Timestamp>,
     phase: watch::Sender<Phase>,
     is_ready: watch::Sender<bool>,
     events: Events,
@@ -53,9 +53,9 @@ impl Service {
         Self(Arc::new(Shared {
             inbox,
             peers,
-            callers: Mutex::default(),
+            waiters: Mutex::default(),
             history: Mutex::new(History::new(HISTORY_LIMIT)),
-            last: watch::Sender::new(Stamp::ZERO),
+            last: watch::Sender::new(Timestamp::ZERO),
             phase: watch::Sender::new(Phase::Joining),
             is_ready: watch::Sender::new(false),
             events: chassis.events.clone(),
@@ -67,29 +67,29 @@ impl Service {
         services.with_ready(MulticastServiceServer::new(self.clone()), self.0.is_ready.subscribe())
     }
 
-    fn answer(&self, author: u64, number: u64, delivered: bool) {
-        let mut callers = self.0.callers.lock().expect("no holder panics");
-        if let Some(caller) = callers.remove(&(author, number)) {
-            // The caller may have stopped waiting.
-            let _ = caller.send(delivered);
+    fn respond(&self, post: PostId, delivered: bool) {
+        let mut waiters = self.0.waiters.lock().expect("not poisoned");
+        if let Some(waiter) = waiters.remove(&post) {
+            // The client may have stopped waiting.
+            let _ = waiter.send(delivered);
         }
     }
 
-    /// Fails unless this node takes part.
+    /// Fails unless this node is a member.
     fn check_phase(&self) -> Result<(), Status> {
         match *self.0.phase.borrow() {
             Phase::Member => Ok(()),
             Phase::Joining => Err(Status::unavailable("the node has not joined the group yet")),
-            Phase::CutOff => Err(Status::unavailable(
+            Phase::NoQuorum => Err(Status::unavailable(
                 "the node cannot reach a majority of the nodes, and has stopped",
             )),
         }
     }
 
-    /// Sends what is delivered until the watcher leaves or this node stops.
+    /// Streams the delivered batches until the watcher disconnects or this node stops.
     async fn watch(
         self,
-        mut position: Stamp,
+        mut position: Timestamp,
         responses: mpsc::Sender<Result<pb::WatchResponse, Status>>,
     ) {
         let mut last = self.0.last.subscribe();
@@ -99,7 +99,7 @@ impl Service {
             last.borrow_and_update();
             let (batches, is_incomplete) = self.after(position);
             for (index, batch) in batches.iter().enumerate() {
-                position = batch.stamp;
+                position = batch.timestamp;
                 let response = response(batch, is_incomplete && index == 0);
                 if responses.send(Ok(response)).await.is_err() {
                     return;
@@ -108,39 +108,39 @@ impl Service {
             if !batches.is_empty() {
                 continue;
             }
-            let problem = tokio::select! {
+            let response = tokio::select! {
                 _ = last.changed() => continue,
-                () = tokio::time::sleep(ALIVE_INTERVAL) => match self.check_phase() {
+                () = tokio::time::sleep(KEEP_ALIVE_INTERVAL) => match self.check_phase() {
                     Ok(()) => Ok(pb::WatchResponse::default()),
                     Err(status) => Err(status),
                 },
-                _ = phase.wait_for(|phase| *phase == Phase::CutOff) => {
+                _ = phase.wait_for(|phase| *phase == Phase::NoQuorum) => {
                     Err(self.check_phase().err().unwrap_or_else(|| Status::unavailable("stopped")))
                 }
-                () = shutdown.requested() => Err(Status::unavailable("the node stops")),
+                () = shutdown.requested() => Err(Status::unavailable("the node is stopping")),
                 () = responses.closed() => return,
             };
-            let is_end = problem.is_err();
-            if responses.send(problem).await.is_err() || is_end {
+            let is_end = response.is_err();
+            if responses.send(response).await.is_err() || is_end {
                 return;
             }
         }
     }
 
     /// The next batches after a position, and whether some before them are missing.
-    fn after(&self, position: Stamp) -> (Vec<Batch>, bool) {
-        let history = self.0.history.lock().expect("no holder panics");
-        let is_incomplete = !history.knows(position);
+    fn after(&self, position: Timestamp) -> (Vec<Batch>, bool) {
+        let history = self.0.history.lock().expect("not poisoned");
+        let is_incomplete = !history.contains(position);
         (history.after(position).take(CHUNK).cloned().collect(), is_incomplete)
     }
 
     /// The position before the batches with the latest `count` messages.
-    fn before_latest(&self, count: u32) -> Stamp {
-        let history = self.0.history.lock().expect("no holder panics");
+    fn before_latest(&self, count: u32) -> Timestamp {
+        let history = self.0.history.lock().expect("not poisoned");
         let mut left = count as usize;
         for batch in history.after(history.start()).rev() {
             if left == 0 {
-                return batch.stamp;
+                return batch.timestamp;
             }
             let texts = batch.posts.iter().map(|post| post.texts.len()).sum();
             left = left.saturating_sub(texts);
@@ -152,11 +152,11 @@ impl Service {
 fn response(batch: &Batch, incomplete: bool) -> pb::WatchResponse {
     let post = |post: &Post| pb::Post {
         author: post.author,
-        number: post.number,
+        sequence: post.sequence,
         name: post.name.clone(),
         texts: post.texts.clone(),
     };
-    let Stamp { clock, sender } = batch.stamp;
+    let Timestamp { clock, sender } = batch.timestamp;
     pb::WatchResponse {
         position: Some(pb::Position { clock: clock.0, sender: sender.0 }),
         posts: batch.posts.iter().map(post).collect(),
@@ -173,18 +173,18 @@ impl MulticastService for Service {
         &self,
         request: tonic::Request<pb::SendRequest>,
     ) -> Result<Response<pb::SendResponse>, Status> {
-        let pb::SendRequest { author, number, name, texts } = request.into_inner();
-        if name.len() > NAME_LIMIT {
-            return Err(invalid("name", format!("{} bytes; at most {NAME_LIMIT}", name.len())));
+        let pb::SendRequest { author, sequence, name, texts } = request.into_inner();
+        if name.len() > MAX_NAME_BYTES {
+            return Err(invalid("name", format!("{} bytes; at most {MAX_NAME_BYTES}", name.len())));
         }
-        let post = Post { author, number, name, texts };
-        if post.texts.is_empty() || post.size() > POST_LIMIT {
-            let problem = format!("{} bytes with headers; 1 to {POST_LIMIT}", post.size());
+        let post = Post { author, sequence, name, texts };
+        if post.texts.is_empty() || post.size() > MAX_POST_BYTES {
+            let problem = format!("{} bytes with headers; 1 to {MAX_POST_BYTES}", post.size());
             return Err(invalid("texts", problem));
         }
         self.check_phase()?;
-        let (answer, delivered) = oneshot::channel();
-        self.0.callers.lock().expect("no holder panics").insert((author, number), answer);
+        let (responder, delivered) = oneshot::channel();
+        self.0.waiters.lock().expect("not poisoned").insert(post.id(), responder);
         self.0.inbox.put(Input::Request(Request::Send(post))).await;
         match delivered.await {
             Ok(true) => Ok(Response::new(pb::SendResponse {})),
@@ -203,11 +203,11 @@ impl MulticastService for Service {
         let pb::WatchRequest { after, latest } = request.into_inner();
         let position = match after {
             Some(pb::Position { clock, sender }) => {
-                Stamp { clock: Clock(clock), sender: NodeId(sender) }
+                Timestamp { clock: Clock(clock), sender: NodeId(sender) }
             }
             None => self.before_latest(latest),
         };
-        let (responses, receiver) = mpsc::channel(RESPONSE_LIMIT);
+        let (responses, receiver) = mpsc::channel(MAX_BUFFERED_RESPONSES);
         tokio::spawn(self.clone().watch(position, responses));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
@@ -217,11 +217,11 @@ impl MulticastService for Service {
         _: tonic::Request<pb::GetStatusRequest>,
     ) -> Result<Response<pb::GetStatusResponse>, Status> {
         let state = self.0.inbox.view().await;
-        let state = state.ok_or_else(|| Status::unavailable("the node stops"))?;
+        let state = state.ok_or_else(|| Status::unavailable("the node is stopping"))?;
         let phase = match state.phase {
             Phase::Joining => PbPhase::Joining,
             Phase::Member => PbPhase::Member,
-            Phase::CutOff => PbPhase::CutOff,
+            Phase::NoQuorum => PbPhase::NoQuorum,
         };
         Ok(Response::new(pb::GetStatusResponse {
             phase: phase.into(),
@@ -242,21 +242,22 @@ impl EffectHandler<Multicast> for Service {
                     let members = members.collect::<Vec<_>>().join(", ");
                     events.tell(&format!("the members are {members}"));
                 }
-                let stamp = batch.stamp;
-                history.lock().expect("no holder panics").push(batch);
-                last.send_replace(stamp);
+                let timestamp = batch.timestamp;
+                history.lock().expect("not poisoned").push(batch);
+                last.send_replace(timestamp);
             }
-            Notification::Skipped(stamp) => {
-                events.tell("some messages are missing: this node was away for too long");
-                history.lock().expect("no holder panics").restart(stamp);
+            Notification::Skipped(timestamp) => {
+                events
+                    .tell("some messages are missing: this node was out of the view for too long");
+                history.lock().expect("not poisoned").reset(timestamp);
             }
-            Notification::Confirmed(author, number) => self.answer(author, number, true),
-            Notification::Rejected(author, number) => self.answer(author, number, false),
-            Notification::Changed(new) => {
+            Notification::Confirmed(post) => self.respond(post, true),
+            Notification::Rejected(post) => self.respond(post, false),
+            Notification::PhaseChanged(new) => {
                 events.tell(match new {
-                    Phase::Joining => "waits until the others accept it",
+                    Phase::Joining => "waits for a view that includes it",
                     Phase::Member => "is a member",
-                    Phase::CutOff => "cannot reach a majority of the nodes, and has stopped",
+                    Phase::NoQuorum => "cannot reach a majority of the nodes, and has stopped",
                 });
                 phase.send_replace(new);
                 self.0.is_ready.send_replace(new == Phase::Member);
@@ -286,8 +287,9 @@ impl Hooks<Multicast> for NodeList {
         if self.0.iter().any(|node| node.id == peer.id) {
             return Ok(());
         }
-        let why = format!("node {} is not listed here: give all nodes the same list", peer.name);
+        let message =
+            format!("node {} is not listed here: give all nodes the same list", peer.name);
         let code = Code::FailedPrecondition;
-        Err(status_with_reason("ensemble.multicast", code, "NOT_LISTED", why, []))
+        Err(status_with_reason("ensemble.multicast", code, "NOT_LISTED", message, []))
     }
 }

@@ -1,5 +1,5 @@
-//! What `ensemble test multicast` does: clients send texts. In the end, the texts of each node are
-//! read, and have to be the same in the same order.
+//! The workload of `ensemble test multicast`: clients send texts. At the end, the checkers verify
+//! that all nodes have delivered the same texts in the same order.
 
 mod bugs;
 
@@ -22,13 +22,15 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The last text of the sequence.
 const END: &str = "end";
 
-/// The proof of the ordered chat.
+/// The fault test of the ordered chat.
 pub static WORKLOAD: Workload = Workload {
     system: "multicast",
     about: "Clients send texts through all nodes. In the end, the texts of each node are read.",
     client: |client| Box::pin(send(client)),
     finish: Some(|client| Box::pin(read(client))),
-    judge: |history| vec![is_one_order(history), loses_nothing(history), keeps_order(history)],
+    judge: |history| {
+        vec![check_total_order(history), check_agreement(history), check_fifo_order(history)]
+    },
     faults: NemesisConfig {
         role: "multicast-node",
         kinds: FaultKind::ALL,
@@ -66,7 +68,7 @@ async fn read(client: Client) -> Result<(), Failure> {
     let group =
         AnyNode::new(connector.clone(), &addresses, READ_TIMEOUT / 2).map(client::Client)?;
     let until = Instant::now() + READ_TIMEOUT;
-    // If it fails, a node lacks the end.
+    // If this fails, the reads below end at their deadline.
     let _ = group.author(END).send(&[format!("{prefix}{END}")]).await;
     for node in client.nodes("multicast-node") {
         let address = std::slice::from_ref(&node.address);
@@ -85,12 +87,12 @@ async fn read(client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The texts of each node, with the places of their calls.
+/// Returns the texts of each node, with the indexes of their calls in the history.
 fn sequences(history: &History) -> BTreeMap<&str, Vec<(&str, usize)>> {
     let mut sequences = BTreeMap::<_, Vec<_>>::new();
-    for (place, call, text) in history.answered("read") {
+    for (index, call, text) in history.answered("read") {
         let node = call.input["node"].as_str().unwrap_or_default();
-        sequences.entry(node).or_default().push((text.as_str().unwrap_or_default(), place));
+        sequences.entry(node).or_default().push((text.as_str().unwrap_or_default(), index));
     }
     sequences
 }
@@ -99,59 +101,62 @@ fn longest(history: &History) -> Vec<(&str, usize)> {
     sequences(history).into_values().max_by_key(Vec::len).unwrap_or_default()
 }
 
-/// All sequences are the same. They may begin at different texts, so they are compared backwards.
-fn is_one_order(history: &History) -> CheckResult {
+/// Checks that all sequences are the same. They may begin at different texts, so they are compared
+/// backwards.
+fn check_total_order(history: &History) -> CheckResult {
     let sequences = sequences(history);
     let longest = sequences.iter().max_by_key(|(_, texts)| texts.len());
     let mut violation = None;
     for (node, texts) in &sequences {
         let Some((other, all)) = longest else { continue };
         let mut pairs = texts.iter().rev().zip(all.iter().rev());
-        if let Some((one, two)) = pairs.find(|(one, two)| one.0 != two.0) {
-            let reason = format!("{node} has {} where {other} has {}", one.0, two.0);
-            violation = Some(Violation { reason, calls: vec![one.1, two.1] });
+        if let Some(((text, index), (expected, other_index))) =
+            pairs.find(|((one, _), (two, _))| one != two)
+        {
+            let reason = format!("{node} has {text} where {other} has {expected}");
+            violation = Some(Violation { reason, calls: vec![*index, *other_index] });
         }
     }
     let title = "All nodes deliver the same texts in the same order";
     let checked = sequences.values().map(Vec::len).sum();
-    CheckResult::new("multicast/one-sequence", title, checked, violation)
+    CheckResult::new("multicast/same-sequence", title, checked, violation)
 }
 
-fn loses_nothing(history: &History) -> CheckResult {
+fn check_agreement(history: &History) -> CheckResult {
     let sequence = longest(history);
     let texts: BTreeSet<_> = sequence.iter().map(|(text, _)| *text).collect();
     // Earlier texts may have been left out of a long sequence.
     let first = sequence.first().filter(|_| LATEST <= sequence.len());
-    let first =
-        first.and_then(|(text, _)| history.of("send").find(|it| it.1.input["text"] == *text));
+    let first = first
+        .and_then(|(text, _)| history.of("send").find(|(_, call)| call.input["text"] == *text));
     let since = first.map_or(0, |(_, call)| call.ended_us);
     let sent = history.answered("send").filter(|(_, call, _)| since <= call.began_us);
     let (mut checked, mut violation) = (0, None);
-    for (place, call, _) in sent.filter(|_| !texts.is_empty()) {
+    for (index, call, _) in sent.filter(|_| !texts.is_empty()) {
         checked += 1;
         let text = call.input["text"].as_str().unwrap_or_default();
         if !texts.contains(text) && violation.is_none() {
             let reason = format!("{text} was delivered, and then lost");
-            violation = Some(Violation { reason, calls: vec![place] });
+            violation = Some(Violation { reason, calls: vec![index] });
         }
     }
-    let title = "What one node has delivered, all deliver";
-    CheckResult::new("multicast/loses-nothing", title, checked, violation)
+    let title = "A text that one node has delivered is delivered by all";
+    CheckResult::new("multicast/uniform-agreement", title, checked, violation)
 }
 
-/// The texts `3.1`, `3.2`, … of client 3 keep their order, and none comes twice.
-fn keeps_order(history: &History) -> CheckResult {
+/// Checks that the texts `3.1`, `3.2`, … of client 3 keep their order, and that none is duplicated.
+fn check_fifo_order(history: &History) -> CheckResult {
     let sequence = longest(history);
     let (mut latest, mut violation) = (BTreeMap::new(), None);
-    for (text, place) in &sequence {
+    for (text, index) in &sequence {
         let Some((author, serial)) = text.split_once('.') else { continue };
         let serial: Option<u64> = serial.parse().ok();
-        let before = latest.insert(author, (serial, *place));
+        let before = latest.insert(author, (serial, *index));
         if let Some((_, other)) = before.filter(|(before, _)| serial <= *before) {
-            let reason = format!("{text} comes too late or twice");
-            violation = Some(Violation { reason, calls: vec![other, *place] });
+            let reason = format!("{text} is delivered out of order or twice");
+            violation = Some(Violation { reason, calls: vec![other, *index] });
         }
     }
-    let title = "The texts of each client keep their order, and none comes twice";
-    CheckResult::new("multicast/client-order", title, sequence.len(), violation)
+    let title = "The texts of each client keep their order, and none is delivered twice";
+    CheckResult::new("multicast/fifo-order", title, sequence.len(), violation)
 }

@@ -1,4 +1,4 @@
-//! Real nodes on loopback. `ensemble test multicast` kills, freezes and cuts them off.
+//! Real nodes on loopback. `ensemble test multicast` kills, pauses and partitions them.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ impl Group {
     async fn start() -> Self {
         let addresses = [free_address(), free_address(), free_address()].to_vec();
         // No member is removed because the machine is busy.
-        let patience = [("MULTICAST_SUSPECT_MS", "10000")];
-        let nodes = (0..3).map(|node| start_node(node, &addresses, &patience));
+        let long_timeout = [("MULTICAST_SUSPECT_MS", "10000")];
+        let nodes = (0..3).map(|node| start_node(node, &addresses, &long_timeout));
         let group = Self { nodes: nodes.collect(), addresses };
         for (index, node) in group.nodes.iter().enumerate() {
             let client = group.client(index);
@@ -54,12 +54,15 @@ fn start_node(node: usize, addresses: &[String], others: &[(&str, &str)]) -> Pro
 }
 
 #[tokio::test]
-async fn twin_and_unlisted_node_are_rejected_with_the_reason() {
+async fn duplicate_and_unlisted_nodes_are_rejected_with_the_reason() {
     let group = Group::start().await;
     let mut addresses = group.addresses.clone();
     addresses[0] = free_address();
-    let twin = start_node(0, &addresses, &[]).refused(DEADLINE).await;
-    assert!(twin.contains(&format!("1 at {} says that it is node 1", addresses[0])), "{twin}");
+    let duplicate = start_node(0, &addresses, &[]).refused(DEADLINE).await;
+    assert!(
+        duplicate.contains(&format!("1 at {} says that it is node 1", addresses[0])),
+        "{duplicate}"
+    );
     let fourth = start_node(3, &[group.addresses.clone(), vec![free_address()]].concat(), &[]);
     until(&fourth, async || fourth.log().contains("node 4 is not listed").then_some(())).await;
 }
@@ -72,9 +75,9 @@ async fn member_joins_again_after_another_process_has_run_in_its_place() {
     member.signal(Signal::STOP);
     let mut addresses = group.addresses.clone();
     addresses[0] = free_address();
-    let twin = start_node(0, &addresses, &[]);
-    until(&twin, async || twin.log().contains("is a member").then_some(())).await;
-    drop(twin);
+    let duplicate = start_node(0, &addresses, &[]);
+    until(&duplicate, async || duplicate.log().contains("is a member").then_some(())).await;
+    drop(duplicate);
     member.signal(Signal::CONT);
     until(member, async || member.log().contains("has run as this node").then_some(())).await;
     client.author("ann").send(&["after".to_owned()]).await.expect("delivered");
@@ -87,7 +90,7 @@ async fn member_joins_again_after_another_process_has_run_in_its_place() {
 }
 
 #[tokio::test]
-async fn minority_stops_and_says_why() {
+async fn minority_stops_and_reports_the_reason() {
     let mut group = Group::start().await;
     group.nodes.truncate(1);
     let alone = Client(group.client(0).0.with_deadline(Duration::from_millis(300)));
@@ -96,7 +99,7 @@ async fn minority_stops_and_says_why() {
         error.to_string().contains("cannot reach a majority").then_some(())
     })
     .await;
-    assert_eq!(group.client(0).status().await.expect("it answers").phase(), Phase::CutOff);
+    assert_eq!(group.client(0).status().await.expect("it responds").phase(), Phase::NoQuorum);
 }
 
 #[tokio::test]
@@ -109,7 +112,7 @@ async fn commands_chat_and_check() {
     shell.succeed("send --name bob three words here").await;
     let watched = shell.succeed("watch --count 3").await;
     assert!(watched.text.ends_with("ann: two\nbob: three words here\n"), "{watched:?}");
-    assert_eq!(watched.json.last().expect("answers")["name"], "bob");
+    assert_eq!(watched.json.last().expect("a message")["name"], "bob");
     let members = shell.succeed("members").await;
     assert_eq!(members.json[0][2]["state"], "member", "{members:?}");
     let holds = async || shell.succeed("check --during 0.3").await.json[0][0]["holds"].as_bool();

@@ -1,4 +1,4 @@
-// Draws the ring with its token, which moves from node to node, and who has the lock.
+// Draws the ring, the token as it moves from node to node, and the holder of the lock.
 
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
@@ -13,17 +13,17 @@ export class Drawing {
     this.flights = new Flights();
     this.rim = svg("circle.rim");
     this.nodes = svg("g");
-    this.coin = svg("circle");
-    this.number = svg("text.big-under", { "text-anchor": "middle", dy: "0.35em" });
+    this.marker = svg("circle");
+    this.fencingToken = svg("text.big-under", { "text-anchor": "middle", dy: "0.35em" });
     this.lock = svg("text.token-role", { "text-anchor": "middle" });
     this.picture = svg(
       "svg.picture#token-ring",
       { role: "group", "aria-label": "The ring and its token: arrow keys walk among the nodes" },
       this.rim,
-      this.number,
+      this.fencingToken,
       this.lock,
       this.nodes,
-      svg("g.flight-answer", this.coin),
+      svg("g.flight-answer", this.marker),
       this.flights.layer,
     );
     this.element = element("div.frame", this.picture);
@@ -34,9 +34,9 @@ export class Drawing {
           radius: unit() * 1.6,
           gap: 0.4,
         }),
-      (token, { node, spot, role }) => {
-        token.place(spot);
-        token.update(node, app.now, app.chosen === node.key, { role });
+      (glyph, { node, spot, role }) => {
+        glyph.place(spot);
+        glyph.update(node, app.now, app.chosen === node.key, { role });
       },
       leave,
     );
@@ -61,9 +61,9 @@ export class Drawing {
       this.side = side;
       set(this.picture, { viewBox: `0 0 ${side} ${side}`, width: side, height: side });
       set(this.rim, { cx: middle, cy: middle, r: radius });
-      set(this.number, { x: middle, y: middle });
+      set(this.fencingToken, { x: middle, y: middle });
       set(this.lock, { x: middle, y: middle + size * 2 });
-      set(this.coin, { r: size * 0.55 });
+      set(this.marker, { r: size * 0.55 });
       this.keyed.reset();
     }
     this.keyed.show(members.map((member) => [member.node.key, member]));
@@ -71,20 +71,22 @@ export class Drawing {
     this.drawToken(members, jumped);
   }
 
-  /** Shows where the token with the greatest number is. */
+  /** Draws the token at the holder with the highest fencing token. */
   drawToken(members, jumped) {
     const held = members.filter(({ view }) => view.has_token === true);
-    const holder = held.toSorted((a, b) => number(a.view.number) - number(b.view.number)).at(-1);
-    const newest = Math.max(...members.map(({ view }) => number(view.number)));
-    setText(this.number, newest);
+    const holder = held
+      .toSorted((a, b) => number(a.view.fencing_token) - number(b.view.fencing_token))
+      .at(-1);
+    const newest = Math.max(...members.map(({ view }) => number(view.fencing_token)));
+    setText(this.fencingToken, newest);
     const lock = record(holder?.view.lock);
     const label = text(lock.label);
-    setText(this.lock, lock.number ? cut(`locked${label ? `: ${label}` : ""}`, 40) : "free");
-    set(this.coin, { visibility: holder ? "visible" : "hidden" });
+    setText(this.lock, lock.fencing_token ? cut(`locked${label ? `: ${label}` : ""}`, 40) : "free");
+    set(this.marker, { visibility: holder ? "visible" : "hidden" });
     if (!holder) return;
     const size = unit();
     const spot = { x: holder.spot.x + size * 1.6, y: holder.spot.y - size * 1.6 };
-    set(this.coin, { cx: spot.x, cy: spot.y });
+    set(this.marker, { cx: spot.x, cy: spot.y });
     if (this.spot && !jumped && this.holder !== holder.node.key) {
       this.flights.launch({ from: this.spot, to: spot, kind: "answer", lasts: 250 });
     }
@@ -96,7 +98,7 @@ export class Drawing {
   }
 }
 
-/** The nodes in the order of the ring, with what to say about each. */
+/** The nodes in the order of the ring, each with its caption. */
 function ring(nodes) {
   const members = nodes.map((node) => ({ node, view: record(node.view) }));
   const longest = members.map(({ view }) => list(view.ring)).sort((a, b) => b.length - a.length)[0];
@@ -104,7 +106,7 @@ function ring(nodes) {
   members.sort((a, b) => order.indexOf(a.node.name) - order.indexOf(b.node.name));
   return members.map((member) => {
     const waiting = number(member.view.waiting);
-    const role = member.view.lock ? "has the lock" : waiting > 0 ? some(waiting, "caller") : "";
+    const role = member.view.lock ? "holds the lock" : waiting > 0 ? some(waiting, "client") : "";
     return { ...member, role };
   });
 }

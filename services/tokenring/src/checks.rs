@@ -1,33 +1,33 @@
-//! The guarantees of the lock, checked on what the nodes show.
+//! Checks the guarantees of the lock on the views of the nodes.
 
 use std::collections::BTreeMap;
 
 use command::checks::{Changes, Checks, Observation, Processes, Time, Verdict, clock, field};
 use serde_json::Value;
 
-/// The most locks that are remembered. The smallest numbers are forgotten.
-const LOCKS_LIMIT: usize = 10_000;
+/// The maximum number of recorded locks. The smallest fencing tokens are dropped first.
+const MAX_LOCKS: usize = 10_000;
 
 /// The state of the checks.
 #[derive(Debug)]
 pub(crate) struct LockChecks {
-    /// The node that gave each lock, by number.
+    /// The node that granted each lock and its start time, by fencing token.
     locks: BTreeMap<u64, (String, Option<u64>)>,
-    /// The greatest number that each process has shown.
-    newest: BTreeMap<String, u64>,
-    one_use: Verdict,
-    growing: Verdict,
+    /// The last fencing token in the view of each node.
+    highest: BTreeMap<String, u64>,
+    unique: Verdict,
+    monotonic: Verdict,
 }
 
 impl Default for LockChecks {
     fn default() -> Self {
-        let one_use = "No fencing number is used for two locks";
-        let growing = "The token's number never gets smaller at a node";
+        let unique = "No fencing token is used for two locks";
+        let monotonic = "The fencing token never decreases at a node";
         Self {
             locks: BTreeMap::new(),
-            newest: BTreeMap::new(),
-            one_use: Verdict::new("tokenring/one-use", one_use),
-            growing: Verdict::new("tokenring/growing", growing),
+            highest: BTreeMap::new(),
+            unique: Verdict::new("tokenring/unique", unique),
+            monotonic: Verdict::new("tokenring/monotonic", monotonic),
         }
     }
 }
@@ -36,27 +36,32 @@ impl Checks for LockChecks {
     fn observe(&mut self, time: Time, node: &Observation, changes: Changes, _: &Processes) {
         let Some(view) = node.view.filter(|_| changes.view) else { return };
         let (at, key) = (time.at, node.key);
-        if let Some(number) = field(view, "number") {
-            // A restarted node waits for news of the token.
-            let before = self.newest.insert(key.to_owned(), number).filter(|_| !changes.process);
-            let before = before.filter(|before| number < *before);
-            let against =
-                before.map(|before| format!("{key}: {before}, then {number} at {}", clock(at)));
-            self.growing.judge(at, against);
+        if let Some(fencing_token) = field(view, "fencing_token") {
+            // A restarted node does not know the fencing token until the next announcement.
+            let before =
+                self.highest.insert(key.to_owned(), fencing_token).filter(|_| !changes.process);
+            let before = before.filter(|before| fencing_token < *before);
+            let violation = before
+                .map(|before| format!("{key}: {before}, then {fencing_token} at {}", clock(at)));
+            self.monotonic.judge(at, violation);
         }
-        if let Some(number) = view.get("lock").and_then(|lock: &Value| field(lock, "number")) {
+        if let Some(fencing_token) =
+            view.get("lock").and_then(|lock: &Value| field(lock, "fencing_token"))
+        {
             let user = (key.to_owned(), node.started);
-            let other = self.locks.insert(number, user.clone()).filter(|other| *other != user);
-            let against = other.map(|(other, _)| format!("{number}: at {other} and at {key}"));
-            self.one_use.judge(at, against);
-            if self.locks.len() > LOCKS_LIMIT {
+            let other =
+                self.locks.insert(fencing_token, user.clone()).filter(|other| *other != user);
+            let violation =
+                other.map(|(other, _)| format!("{fencing_token}: at {other} and at {key}"));
+            self.unique.judge(at, violation);
+            if self.locks.len() > MAX_LOCKS {
                 self.locks.pop_first();
             }
         }
     }
 
     fn forget(&mut self, _: Time, key: &str) {
-        self.newest.remove(key);
+        self.highest.remove(key);
     }
 
     fn reset(&mut self) {
@@ -64,7 +69,7 @@ impl Checks for LockChecks {
     }
 
     fn verdicts(&mut self) -> Vec<&mut Verdict> {
-        vec![&mut self.one_use, &mut self.growing]
+        vec![&mut self.unique, &mut self.monotonic]
     }
 }
 
@@ -75,34 +80,34 @@ mod tests {
 
     use super::*;
 
-    fn view(number: u64, lock: Option<u64>) -> Value {
-        json!({ "number": number, "lock": lock.map(|number| json!({ "number": number })) })
+    fn view(fencing_token: u64, lock: Option<u64>) -> Value {
+        json!({ "fencing_token": fencing_token, "lock": lock.map(|fencing_token| json!({ "fencing_token": fencing_token })) })
     }
 
     #[test]
-    fn number_that_two_nodes_use_is_a_violation() {
+    fn fencing_token_used_by_two_nodes_is_a_violation() {
         let mut stage = Stage::new(LockChecks::default());
         stage.see(&Actor::new("tokenring/l1", view(5, None)));
-        stage.assert_inconclusive("tokenring/one-use");
+        stage.assert_inconclusive("tokenring/unique");
         stage.see(&Actor::new("tokenring/l1", view(6, Some(6))));
         stage.see(&Actor::new("tokenring/l2", view(8, Some(8))));
         stage.see(&Actor::new("tokenring/l2", view(8, Some(8))));
-        stage.assert_passed("tokenring/one-use");
+        stage.assert_passed("tokenring/unique");
         stage.see(&Actor::new("tokenring/l3", view(8, Some(8))));
-        stage.assert_failed("tokenring/one-use", &["8: at tokenring/l2 and at tokenring/l3"]);
+        stage.assert_failed("tokenring/unique", &["8: at tokenring/l2 and at tokenring/l3"]);
     }
 
     #[test]
-    fn number_that_gets_smaller_is_a_violation_unless_the_node_was_restarted() {
+    fn decreasing_fencing_token_is_a_violation_unless_the_node_was_restarted() {
         let mut stage = Stage::new(LockChecks::default());
         stage.see(&Actor::new("tokenring/l1", view(7, None)));
         let restarted = Actor::new("tokenring/l1", view(6, None));
         stage.see(&Actor { started: restarted.started.map(|at| at + 1), ..restarted.clone() });
-        stage.assert_passed("tokenring/growing");
+        stage.assert_passed("tokenring/monotonic");
         stage.see(&Actor {
             started: restarted.started.map(|at| at + 1),
             ..Actor::new("tokenring/l1", view(5, None))
         });
-        stage.assert_failed("tokenring/growing", &["6, then 5"]);
+        stage.assert_failed("tokenring/monotonic", &["6, then 5"]);
     }
 }

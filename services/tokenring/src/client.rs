@@ -3,12 +3,12 @@
 //! ```no_run
 //! # use std::time::Duration;
 //! # use chassis::client::channel::Connector;
-//! # use tokenring::client::{Client, Terms};
+//! # use tokenring::client::{Client, LockOptions};
 //! # async fn example(addresses: &[String]) -> anyhow::Result<()> {
 //! let client = Client::new(Connector::new(None), addresses, Duration::from_secs(5))?;
-//! let guard = client.lock(&Terms::default()).await?;
+//! let guard = client.lock(&LockOptions::default()).await?;
 //! tokio::select! {
-//!     () = write_report(guard.fence()) => guard.unlock().await?,
+//!     () = write_report(guard.fencing_token()) => guard.unlock().await?,
 //!     reason = guard.lost() => anyhow::bail!("stopped, because the lock is lost: {reason}"),
 //! }
 //! # Ok(())
@@ -33,11 +33,11 @@ use tonic_types::StatusExt as _;
 
 use crate::{DEFAULT_LEASE, TAKEN};
 
-/// The time for a node to answer that the lock did not become free in time.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// Extra time for the node's response that the wait for the lock timed out.
+const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 const UNLOCK_DEADLINE: Duration = Duration::from_secs(5);
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// How often a waiting caller checks that it has a connection.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How often a waiting client checks that it has a connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A client of the ring. Clones share the connection.
@@ -48,42 +48,42 @@ pub struct Client {
     pub(crate) kept: Arc<Mutex<Option<Guard>>>,
 }
 
-/// The terms of a lock.
+/// The options of [`Client::lock`].
 #[derive(Clone, Debug)]
-pub struct Terms {
-    /// What the lock is for, which others see: at most 200 bytes.
+pub struct LockOptions {
+    /// The purpose of the lock, shown to observers: at most 200 bytes.
     pub label: String,
     /// The lock is revoked when this client has not renewed it for this long.
     pub lease: Duration,
     /// How long to wait for the lock.
     pub wait: Duration,
-    /// Whether to fail at once if somebody else has the lock.
+    /// Whether to fail at once if another client holds the lock.
     pub is_try: bool,
 }
 
-impl Default for Terms {
+impl Default for LockOptions {
     fn default() -> Self {
         let wait = Duration::from_secs(24 * 60 * 60);
         Self { label: String::new(), lease: DEFAULT_LEASE, wait, is_try: false }
     }
 }
 
-/// Why there is no lock.
+/// Why the lock was not acquired.
 #[derive(Debug)]
 pub enum LockError {
-    /// Somebody else has the lock.
+    /// Another client holds the lock.
     Taken,
-    /// It did not become free in time.
-    Late,
-    /// No node answers, or it rejects the request.
+    /// The lock did not become free in time.
+    TimedOut,
+    /// No node responds, or the node rejects the request.
     Failed(CallError),
 }
 
 impl fmt::Display for LockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Taken => f.write_str("somebody else has the lock"),
-            Self::Late => f.write_str("the lock did not become free in time"),
+            Self::Taken => f.write_str("another client holds the lock"),
+            Self::TimedOut => f.write_str("the lock did not become free in time"),
             Self::Failed(error) => error.fmt(f),
         }
     }
@@ -95,7 +95,7 @@ impl From<CallError> for LockError {
     fn from(error: CallError) -> Self {
         let CallError::Rejected(status) = &error else { return Self::Failed(error) };
         if status.code() == Code::DeadlineExceeded {
-            return Self::Late;
+            return Self::TimedOut;
         }
         let is_taken = status.get_details_error_info().is_some_and(|info| info.reason == TAKEN);
         if is_taken { Self::Taken } else { Self::Failed(error) }
@@ -122,17 +122,17 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The time is up, somebody else has the lock, or no node answers.
-    pub async fn lock(&self, terms: &Terms) -> Result<Guard, LockError> {
+    /// The wait times out, another client holds the lock, or no node responds.
+    pub async fn lock(&self, options: &LockOptions) -> Result<Guard, LockError> {
         let message = pb::LockRequest {
-            label: terms.label.clone(),
-            lease_ms: u32::try_from(terms.lease.as_millis()).unwrap_or(u32::MAX),
-            r#try: terms.is_try,
+            label: options.label.clone(),
+            lease_ms: u32::try_from(options.lease.as_millis()).unwrap_or(u32::MAX),
+            r#try: options.is_try,
             wait_ms: 0,
         };
-        let nodes = self.nodes.with_deadline(terms.wait + ANSWER_TIME);
+        let nodes = self.nodes.with_deadline(options.wait + RESPONSE_MARGIN);
         let locked = nodes.call(|channel, left| {
-            let wait = left.saturating_sub(ANSWER_TIME).as_millis().max(1);
+            let wait = left.saturating_sub(RESPONSE_MARGIN).as_millis().max(1);
             let wait_ms = u32::try_from(wait).unwrap_or(u32::MAX);
             let request = request(pb::LockRequest { wait_ms, ..message.clone() }, left);
             async move {
@@ -157,43 +157,43 @@ impl Client {
         }
     }
 
-    /// Creates the token if there is none. Returns its number.
+    /// Creates the token if there is none. Returns the current fencing token.
     ///
     /// # Errors
     ///
-    /// No node answers.
+    /// No node responds.
     pub async fn start(&self) -> Result<u64, CallError> {
         let started = self.nodes.call(|channel, left| async move {
             LockServiceClient::new(channel).start(request(pb::StartRequest {}, left)).await
         });
-        Ok(started.await?.number)
+        Ok(started.await?.fencing_token)
     }
 }
 
-/// The lock. It is renewed in the background, and released when this is dropped.
+/// A held lock. It is renewed in the background, and released when the guard is dropped.
 #[derive(Debug)]
 pub struct Guard {
-    fence: u64,
+    fencing_token: u64,
     client: LockServiceClient<Channel>,
-    keeper: JoinHandle<()>,
+    renewal_task: JoinHandle<()>,
     lost: watch::Receiver<Option<String>>,
     is_released: bool,
 }
 
 impl Guard {
     fn new(lock: &pb::LockResponse, channel: Channel) -> Self {
-        let (fence, client) = (lock.fence, LockServiceClient::new(channel));
+        let (fencing_token, client) = (lock.fencing_token, LockServiceClient::new(channel));
         let lease = Duration::from_millis(lock.lease_ms.into());
         let (sender, lost) = watch::channel(None);
-        let keeping = keep(client.clone(), fence, lease, sender);
-        let keeper = tokio::spawn(Span::quiet().scope(keeping));
-        Self { fence, client, keeper, lost, is_released: false }
+        let renewing = renew_until_lost(client.clone(), fencing_token, lease, sender);
+        let renewal_task = tokio::spawn(Span::quiet().scope(renewing));
+        Self { fencing_token, client, renewal_task, lost, is_released: false }
     }
 
-    /// The fencing number, which grows from lock to lock. Send it with each request to what the
-    /// lock protects, so that it can reject requests with a smaller number than it has seen.
-    pub fn fence(&self) -> u64 {
-        self.fence
+    /// Returns the fencing token, which increases from lock to lock. Send it with each request to
+    /// the protected resource, so that the resource can reject requests of a former holder.
+    pub fn fencing_token(&self) -> u64 {
+        self.fencing_token
     }
 
     pub(crate) fn is_held(&self) -> bool {
@@ -213,7 +213,7 @@ impl Guard {
     ///
     /// # Errors
     ///
-    /// The lock was lost before, or its node does not answer.
+    /// The lock was already lost, or its node does not respond.
     pub async fn unlock(mut self) -> anyhow::Result<()> {
         let released = self.release().await;
         released.map_err(|status| anyhow::anyhow!(reason(&status)))
@@ -221,8 +221,9 @@ impl Guard {
 
     fn release(&mut self) -> impl Future<Output = Result<(), Status>> + Send + use<> {
         self.is_released = true;
-        self.keeper.abort();
-        let (mut client, message) = (self.client.clone(), pb::UnlockRequest { fence: self.fence });
+        self.renewal_task.abort();
+        let (mut client, message) =
+            (self.client.clone(), pb::UnlockRequest { fencing_token: self.fencing_token });
         async move { client.unlock(request(message, UNLOCK_DEADLINE)).await.map(drop) }
     }
 }
@@ -238,11 +239,11 @@ impl Drop for Guard {
     }
 }
 
-/// Renews a lock until it is lost. The node answers a renewal after a third of the lease, or at
-/// once when it revokes the lock.
-async fn keep(
+/// Renews a lock until it is lost. The node responds to a renewal after a third of the lease (a
+/// long poll), or as soon as it revokes the lock.
+async fn renew_until_lost(
     mut client: LockServiceClient<Channel>,
-    fence: u64,
+    fencing_token: u64,
     lease: Duration,
     lost: watch::Sender<Option<String>>,
 ) {
@@ -252,16 +253,16 @@ async fn keep(
     let wait_ms = lease.as_millis() as u32 / 3;
     let reason = loop {
         let sent = Instant::now();
-        let renewal = client.renew(request(pb::RenewRequest { fence, wait_ms }, lease));
+        let renewal = client.renew(request(pb::RenewRequest { fencing_token, wait_ms }, lease));
         match timeout_at(valid_until, renewal).await {
             Ok(Ok(_)) => valid_until = sent + lease,
             Ok(Err(status)) => match loss(&status) {
-                // The connection broke, and perhaps not the node.
-                Some(Loss::Broken | Loss::Late) => sleep(RETRY_PAUSE).await,
+                // The connection failed, but the node may still be running.
+                Some(Loss::Broken | Loss::Late) => sleep(RETRY_DELAY).await,
                 Some(Loss::Unsent) => break format!("its node is gone: {}", reason(&status)),
                 None => break status.message().to_owned(),
             },
-            Err(_) => break format!("its node did not answer for {lease:?}"),
+            Err(_) => break format!("its node did not respond for {lease:?}"),
         }
     };
     lost.send_replace(Some(reason));

@@ -9,17 +9,17 @@ use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage
 use serde_json::{Value, json};
 
 use crate::PANEL;
-use crate::client::{Client, Guard, LockError, Terms};
+use crate::client::{Client, Guard, LockError, LockOptions};
 
 /// The commands of the lock.
 pub static COMMANDS: Commands = Commands::of::<TokenRing>();
 
-/// The exit code when there is no lock.
+/// The exit code when the lock is not acquired or is lost.
 const NOT_LOCKED: u8 = 3;
-/// How long `--try` waits for an answer: enough to leave a frozen node for the next one.
+/// How long `--try` waits for a response: enough to fail over from a paused node.
 const TRY_WAIT: Duration = Duration::from_secs(30);
 
-/// Run a command while it has the lock that all machines share
+/// Run a command while holding a lock that all machines share
 #[derive(Debug, Parser)]
 #[command(
     name = "tokenring",
@@ -27,9 +27,9 @@ const TRY_WAIT: Duration = Duration::from_secs(30);
   ensemble tokenring status
   ensemble tokenring lock -- ./deploy.sh
   ensemble tokenring lock --try -- rsync --archive data backup:
-  ensemble tokenring --timeout 60 lock -- sh -c 'echo I am number $ENSEMBLE_FENCE'
+  ensemble tokenring --timeout 60 lock -- sh -c 'echo fencing token $ENSEMBLE_FENCE'
 
-Exit codes: 0 done; 1 failed; 2 wrong usage; 3 there is no lock; otherwise that of the command"
+Exit codes: 0 done; 1 failed; 2 wrong usage; 3 lock not acquired or lost; otherwise that of the command"
 )]
 enum TokenRing {
     Lock(Lock),
@@ -44,14 +44,14 @@ enum TokenRing {
 
 /// Wait for the lock, run a command, and release the lock
 ///
-/// The command gets the fencing number in ENSEMBLE_FENCE, and SIGTERM if the lock is lost. Without
+/// The command gets the fencing token in ENSEMBLE_FENCE, and SIGTERM if the lock is lost. Without
 /// a command, the lock is held until Ctrl-C, or until `unlock` in a shell.
 #[derive(Debug, clap::Args)]
 struct Lock {
-    /// Give up at once if somebody else has the lock
+    /// Fail at once if another client holds the lock
     #[arg(long)]
     r#try: bool,
-    /// What others see as the reason [default: the command]
+    /// The purpose of the lock, shown to observers [default: the command]
     #[arg(long)]
     label: Option<String>,
     /// The command and its arguments, run without a shell
@@ -65,8 +65,8 @@ impl Run for TokenRing {
     fn usage(&self) -> Usage {
         let Self::Lock(lock) = self else { return Usage::REQUEST };
         // A program prints its own output.
-        let answers = lock.command.is_empty();
-        Usage { json: answers, value: answers, ..Usage::REQUEST }
+        let has_output = lock.command.is_empty();
+        Usage { json: has_output, value: has_output, ..Usage::REQUEST }
     }
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
@@ -76,18 +76,18 @@ impl Run for TokenRing {
         match self {
             Self::Lock(lock) => lock.run(session, &client).await?,
             Self::Unlock => {
-                let kept = client.kept.lock().expect("no holder panics").take();
+                let kept = client.kept.lock().expect("not poisoned").take();
                 let guard = kept.ok_or_else(|| {
                     Failure::new("this shell has no lock").remedy("take it with `lock` first")
                 })?;
-                let number = guard.fence();
+                let fencing_token = guard.fencing_token();
                 guard.unlock().await?;
-                session.answer("unlocked", json!({ "number": number })).await;
+                session.answer("unlocked", json!({ "fencing_token": fencing_token })).await;
             }
             Self::Start => {
-                let number = client.start().await?;
-                let text = format!("there is a token with the number {number}");
-                session.answer(text, json!({ "number": number })).await;
+                let fencing_token = client.start().await?;
+                let text = format!("there is a token with fencing token {fencing_token}");
+                session.answer(text, json!({ "fencing_token": fencing_token })).await;
             }
             Self::Status => status(session).await?,
             Self::Check(check) => check.run(session, &PANEL).await?,
@@ -98,27 +98,29 @@ impl Run for TokenRing {
 
 impl Lock {
     async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
-        if client.kept.lock().expect("no holder panics").as_ref().is_some_and(Guard::is_held) {
+        if client.kept.lock().expect("not poisoned").as_ref().is_some_and(Guard::is_held) {
             return Err(Failure::new("this shell has the lock already").remedy("`unlock` it first"));
         }
         let words = self.command.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>();
         let mut label = self.label.unwrap_or_else(|| words.join(" "));
         label.truncate(label.floor_char_boundary(200));
-        let terms = Terms { label, is_try: self.r#try, ..Terms::default() };
-        let wait = session.timeout().unwrap_or(if self.r#try { TRY_WAIT } else { terms.wait });
-        let locked = client.lock(&Terms { wait, ..terms }).await;
+        let options = LockOptions { label, is_try: self.r#try, ..LockOptions::default() };
+        let wait = session.timeout().unwrap_or(if self.r#try { TRY_WAIT } else { options.wait });
+        let locked = client.lock(&LockOptions { wait, ..options }).await;
         let guard = locked.map_err(|error| match error {
             LockError::Failed(error) => error.into(),
-            LockError::Taken | LockError::Late => Failure::from(error).code(NOT_LOCKED),
+            LockError::Taken | LockError::TimedOut => Failure::from(error).code(NOT_LOCKED),
         })?;
         if !self.command.is_empty() {
             return run_locked(session, guard, &self.command).await;
         }
-        let number = guard.fence();
-        let answer = format!("locked with the number {number}");
-        session.value(format!("{number}\n"), answer, json!({ "number": number })).await;
+        let fencing_token = guard.fencing_token();
+        let text = format!("locked with fencing token {fencing_token}");
+        session
+            .value(format!("{fencing_token}\n"), text, json!({ "fencing_token": fencing_token }))
+            .await;
         if session.is_shell() {
-            client.kept.lock().expect("no holder panics").replace(guard);
+            client.kept.lock().expect("not poisoned").replace(guard);
             return Ok(());
         }
         tokio::select! {
@@ -134,7 +136,7 @@ fn lost(reason: &str) -> Failure {
 
 /// Runs a program while the lock is held. Returns its exit code as a failure, unless it is 0.
 async fn run_locked(session: &Session, guard: Guard, words: &[OsString]) -> Result<(), Failure> {
-    let variables = [("ENSEMBLE_FENCE", guard.fence().to_string())];
+    let variables = [("ENSEMBLE_FENCE", guard.fencing_token().to_string())];
     let mut program = session.start_program(words, &variables)?;
     let code = loop {
         tokio::select! {
@@ -154,26 +156,27 @@ async fn run_locked(session: &Session, guard: Guard, words: &[OsString]) -> Resu
     if code == 0 { Ok(()) } else { Err(Failure::silent(code)) }
 }
 
-/// Answers with one row for each node.
+/// Prints one row for each node.
 async fn status(session: &Session) -> Result<(), Failure> {
     let nodes = session.views("tokenring").await;
-    let mut table = Table::new(["NODE", "ADDRESS", "TOKEN", "NUMBER", "WAITING", "LOCK"]);
+    let mut table = Table::new(["NODE", "ADDRESS", "TOKEN", "FENCING TOKEN", "WAITING", "LOCK"]);
     for (node, view) in &nodes {
         let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
         let Some(view) = view else {
-            let gone = Cell::painted("no answer", Colour::Red);
+            let gone = Cell::painted("no response", Colour::Red);
             let (id, address) = ((&node.id).into(), (&node.address).into());
             table.row([id, address, gone, "".into(), "".into(), "".into()]);
             continue;
         };
         let has_token = view["has_token"] == true;
         let lock = view["lock"].as_object();
-        let lock = lock.map(|lock| format!("{} {}", text(&lock["number"]), text(&lock["label"])));
+        let lock =
+            lock.map(|lock| format!("{} {}", text(&lock["fencing_token"]), text(&lock["label"])));
         table.row([
             text(&view["name"]).into(),
             (&node.address).into(),
             if has_token { Cell::painted("here", Colour::Green) } else { "".into() },
-            text(&view["number"]).into(),
+            text(&view["fencing_token"]).into(),
             text(&view["waiting"]).into(),
             Cell::painted(shown(lock.unwrap_or_default().as_bytes()), Colour::Yellow),
         ]);
@@ -181,6 +184,6 @@ async fn status(session: &Session) -> Result<(), Failure> {
     session.answer(table, nodes.iter().map(|(_, view)| view).collect::<Vec<_>>()).await;
     match nodes.iter().any(|(_, view)| view.is_some()) {
         true => Ok(()),
-        false => Err(Failure::new("no node answers").unreachable()),
+        false => Err(Failure::new("no node responds").unreachable()),
     }
 }

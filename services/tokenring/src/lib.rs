@@ -21,21 +21,21 @@ pub use self::commands::COMMANDS;
 pub use self::role::{NODE, ROLES};
 pub use self::workload::WORKLOAD;
 
-/// How long a lock lasts without being renewed, unless its caller says otherwise.
+/// The lease of a lock, unless the client sets another.
 const DEFAULT_LEASE: Duration = Duration::from_secs(5);
 
-/// The domain of the reasons of errors.
+/// The `domain` of the gRPC error details.
 const DOMAIN: &str = "ensemble.tokenring";
-/// Somebody else has the lock.
+/// The error reason when another client holds the lock.
 const TAKEN: &str = "TAKEN";
-/// The lock is not held any more.
+/// The error reason when the lock is no longer held.
 const LOST: &str = "LOST";
 
 /// The panel in the console.
 pub static PANEL: Panel = Panel {
     system: "tokenring",
     title: "Token ring",
-    about: "One token visits the nodes of a ring. The node that has it gives the lock to a caller.",
+    about: "One token circulates in a ring. The node that holds it grants the lock to a client.",
     scripts: &[("tokenring.js", include_str!("../panel/tokenring.js"))],
     checks: || Box::<LockChecks>::default(),
 };

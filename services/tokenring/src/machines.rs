@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context as _, ensure};
 use chassis::peers::Peer;
 use chassis::process::compat::parse_machines;
-use tokenring_protocol::ID_LIMIT;
+use tokenring_protocol::MAX_NODE_ID;
 
 /// Whether the setting is the name of a file, and not the list itself.
 pub(crate) fn is_file(machines: &str) -> bool {
@@ -23,7 +23,7 @@ pub(crate) fn read(machines: &str) -> anyhow::Result<Vec<Peer>> {
     };
     let ring = parse_machines(&text)?;
     let count = ring.len();
-    ensure!(count as u64 <= ID_LIMIT, "{count} machines; {ID_LIMIT} are the most");
+    ensure!(count as u64 <= MAX_NODE_ID, "{count} machines; the maximum is {MAX_NODE_ID}");
     Ok(ring)
 }
 

@@ -1,8 +1,9 @@
-//! The commands `start`, `lock` and `unlock` in the terminal of a node, as in the course's program.
+//! The commands `start`, `lock` and `unlock` in the terminal of a node, as in the course document
+//! (`docs/origin.md`).
 
 use chassis::process::compat::{Prompt, print};
 
-use crate::client::{Client, Terms};
+use crate::client::{Client, LockOptions};
 
 /// Executes commands until the input ends, which releases the lock.
 pub(crate) async fn run(mut prompt: Prompt, client: Client) {
@@ -17,26 +18,28 @@ pub(crate) async fn run(mut prompt: Prompt, client: Client) {
 
 /// Waits for the lock and holds it, both until `unlock`.
 async fn hold(prompt: &mut Prompt, client: &Client) -> anyhow::Result<()> {
-    let terms = Terms { label: "terminal".to_owned(), ..Terms::default() };
+    let options = LockOptions { label: "terminal".to_owned(), ..LockOptions::default() };
     let guard = tokio::select! {
-        locked = client.lock(&terms) => locked?,
+        locked = client.lock(&options) => locked?,
         _ = wait_for("unlock", prompt, client) => return Ok(()),
     };
-    print(format_args!("locked with the number {}", guard.fence()));
+    print(format_args!("locked with fencing token {}", guard.fencing_token()));
     tokio::select! {
         _ = wait_for("unlock", prompt, client) => guard.unlock().await,
         reason = guard.lost() => anyhow::bail!("the lock is lost: {reason}"),
     }
 }
 
-/// Answers all other commands until this one is typed. Returns false if the input ends first.
+/// Handles all other commands until this one is typed. Returns false if the input ends first.
 async fn wait_for(command: &str, prompt: &mut Prompt, client: &Client) -> bool {
     while let Some(line) = prompt.line().await {
         match &*line {
             line if line == command => return true,
             "" => (),
             "start" => match client.start().await {
-                Ok(number) => print(format_args!("there is a token with the number {number}")),
+                Ok(fencing_token) => {
+                    print(format_args!("there is a token with fencing token {fencing_token}"))
+                }
                 Err(error) => print(format_args!("not started: {error}")),
             },
             "lock" | "unlock" => print(format_args!("{line}: type `{command}` first")),

@@ -15,9 +15,9 @@ use crate::service::Service;
 use crate::storage::Storage;
 use crate::{machines, prompt};
 
-/// Raise this when old nodes cannot understand the messages.
+/// The version of the peer protocol. Increase it when a message changes incompatibly.
 const VERSION: u32 = 1;
-/// A machine that accepts no connection within this time does not run.
+/// A machine that accepts no connection within this time is considered down.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 /// The time limit of a command that is typed in the terminal.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(10);
@@ -25,24 +25,25 @@ const COMMAND_DEADLINE: Duration = Duration::from_secs(10);
 chassis::settings! {
     /// The settings of a node.
     struct Settings from "TOKENRING_" {
-        /// Its name in the file of machines, such as `l1`. If unset, the node asks in the terminal.
+        /// The node's name in the file of machines, such as `l1`. If unset, the node prompts for
+        /// it.
         id: Option<String> = "",
-        /// The next machine in the ring. The order of the file decides, so it is an error if a
-        /// machine runs that stands between the two.
+        /// The next machine in the ring. The order of the file decides, so it is an error if
+        /// another running machine lies between the two.
         next: Option<String> = "",
         /// File of machines, `{"l1": "host:port", …}`, or the same as a list: `l1=host:port,…`.
         /// The order must be the same everywhere: add new machines at the end. With a file, the
         /// node prints the token, and reads `start`, `lock` and `unlock` from standard input.
         machines: String = "machines.txt",
-        /// Folder of the last round's number, which lets a restarted node use no number twice.
+        /// Directory of the last round, which keeps a restarted node from reusing a fencing token.
         directory: String = "tokenring-data",
         /// The name of the ring. Nodes of other rings are rejected.
         ring: String = "tokenring",
-        /// Time that the token stays at a node while nobody wants the lock, in milliseconds.
-        beat_ms: u64 = "500",
-        /// Silence after which the token counts as lost, in milliseconds.
-        patience_ms: u64 = "2000",
-        /// Time after which the token counts as lost when its node is unreachable, in milliseconds.
+        /// Time that an idle token stays at a node, and between announcements, in milliseconds.
+        heartbeat_ms: u64 = "500",
+        /// Time without an announcement after which the token is regenerated, in milliseconds.
+        token_timeout_ms: u64 = "2000",
+        /// Time after which the token is regenerated if its holder is unreachable, in milliseconds.
         grace_ms: u64 = "300",
     }
 }
@@ -50,7 +51,7 @@ chassis::settings! {
 /// A node of the ring.
 pub static NODE: Role = Role {
     name: "tokenring-node",
-    about: "A node of a token ring, which gives one caller at a time the lock.",
+    about: "A node of a token ring, which grants the lock to one client at a time.",
     variables: (Settings::PREFIX, Settings::VARIABLES),
     arguments: &["TOKENRING_ID", "TOKENRING_NEXT"],
     address,
@@ -83,24 +84,28 @@ fn config(settings: &Settings, machines: &[Peer]) -> anyhow::Result<Config> {
     if let Some(next) = &settings.next {
         find_machine(machines, next).with_context(|| format!("TOKENRING_NEXT={next}"))?;
     }
-    let Settings { beat_ms, patience_ms, grace_ms, .. } = *settings;
-    ensure!((10..=60_000).contains(&beat_ms), "TOKENRING_BEAT_MS={beat_ms}: 10 to 60,000");
+    let Settings { heartbeat_ms, token_timeout_ms, grace_ms, .. } = *settings;
     ensure!(
-        (3 * beat_ms..=600_000).contains(&patience_ms),
-        "TOKENRING_PATIENCE_MS={patience_ms}: at least three times TOKENRING_BEAT_MS={beat_ms}, or \
-         a token that is only busy counts as lost"
+        (10..=60_000).contains(&heartbeat_ms),
+        "TOKENRING_HEARTBEAT_MS={heartbeat_ms}: 10 to 60,000"
     );
     ensure!(
-        grace_ms <= patience_ms,
-        "TOKENRING_GRACE_MS={grace_ms}: TOKENRING_PATIENCE_MS at most"
+        (3 * heartbeat_ms..=600_000).contains(&token_timeout_ms),
+        "TOKENRING_TOKEN_TIMEOUT_MS={token_timeout_ms}: at least three times \
+         TOKENRING_HEARTBEAT_MS={heartbeat_ms}, or a busy token is considered lost"
     );
-    let [beat, patience, grace] = [beat_ms, patience_ms, grace_ms].map(Duration::from_millis);
+    ensure!(
+        grace_ms <= token_timeout_ms,
+        "TOKENRING_GRACE_MS={grace_ms}: TOKENRING_TOKEN_TIMEOUT_MS at most"
+    );
+    let [heartbeat, token_timeout, grace] =
+        [heartbeat_ms, token_timeout_ms, grace_ms].map(Duration::from_millis);
     let member = |it: &Peer| (it.id, Member { name: it.name.clone(), address: it.address.clone() });
-    Ok(Config { me, ring: machines.iter().map(member).collect(), beat, patience, grace })
+    Ok(Config { me, ring: machines.iter().map(member).collect(), heartbeat, token_timeout, grace })
 }
 
-/// Asks for the names that are not set, like the course's program. Returns the terminal, unless
-/// the node was started with a name and a list of machines, as in a container.
+/// Prompts for the names that are not set, as in the course document (`docs/origin.md`). Returns
+/// the prompt, unless the node was started with a name and a list of machines, as in a container.
 async fn open_prompt(chassis: &mut Chassis) -> anyhow::Result<Option<Prompt>> {
     let (settings, machines) = read_settings(&chassis.environment)?;
     if settings.id.is_some() {
@@ -141,7 +146,7 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     if let Some(next) = &settings.next {
         check_next(&chassis, &machines, &me, next).await?;
     }
-    // A stopped node still hands the token over.
+    // A stopping node passes the token on before the shutdown proceeds.
     let stop = std::mem::take(&mut chassis.shutdown);
     let Settings { directory, ring: cluster, .. } = settings;
     let opened = Storage::open(Path::new(&directory), &name);

@@ -12,7 +12,7 @@ use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServiceServer};
 use protocol::{Input, NodeId, RequestId};
 use tokenring_protocol::{
-    Event, Lock, Message, Notification, Number, Reason, Refusal, Request, Ring, TokenRing,
+    Error, Event, FencingToken, Lock, Message, Notification, Request, RevokeReason, Ring, TokenRing,
 };
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -21,9 +21,9 @@ use tonic::{Code, Response, Status};
 use crate::storage::Storage;
 use crate::{DEFAULT_LEASE, DOMAIN, LOST, TAKEN};
 
-const LABEL_LIMIT: usize = 200;
+const MAX_LABEL_BYTES: usize = 200;
 const LEASES_MS: std::ops::RangeInclusive<u32> = 100..=3_600_000;
-const RENEWAL_WAIT_LIMIT_MS: u32 = 600_000;
+const MAX_RENEWAL_WAIT_MS: u32 = 600_000;
 
 /// The service of one node. Clones share the state.
 #[derive(Clone)]
@@ -31,15 +31,15 @@ pub(crate) struct Service(Arc<Shared>);
 
 struct Shared {
     inbox: Inbox<TokenRing>,
-    callers: PendingRequests<TokenRing, Result<Number, Refusal>>,
+    requests: PendingRequests<TokenRing, Result<FencingToken, Error>>,
     peers: Peers<TokenRing>,
     storage: Storage,
     events: Events,
     ring: Mutex<Ring>,
-    /// Whether to print each arrival of the token, like the course's program.
+    /// Whether to print each arrival of the token, as in the course document (`docs/origin.md`).
     prints_token: bool,
-    /// The greatest number of a lock that was held here and has ended.
-    ended: watch::Sender<Number>,
+    /// The highest fencing token of a lock that was released or revoked here.
+    ended: watch::Sender<FencingToken>,
 }
 
 impl Service {
@@ -51,11 +51,11 @@ impl Service {
         ring: Ring,
         prints_token: bool,
     ) -> Self {
-        let callers = PendingRequests::new(inbox.clone(), Request::Cancel);
+        let requests = PendingRequests::new(inbox.clone(), Request::Cancel);
         let (ring, ended) = (ring.into(), watch::Sender::default());
-        let shared = Shared { inbox, callers, peers, storage, events, ring, prints_token, ended };
+        let shared = Shared { inbox, requests, peers, storage, events, ring, prints_token, ended };
         let service = Self(Arc::new(shared));
-        service.link_ring();
+        service.connect_to_ring();
         service
     }
 
@@ -66,52 +66,58 @@ impl Service {
     /// Waits for a signal, then hands the token over before the process stops.
     pub(crate) async fn leave_on_shutdown(self, mut stop: Shutdown, shutdown: Shutdown) {
         stop.requested().await;
-        let _ = self.ask(Request::Leave).await;
+        let _ = self.submit(Request::Leave).await;
         self.0.peers.close().await;
         shutdown.request();
     }
 
-    fn link_ring(&self) {
-        for (id, member) in &*self.0.ring.lock().expect("no holder panics") {
+    fn connect_to_ring(&self) {
+        for (id, member) in &*self.0.ring.lock().expect("not poisoned") {
             let (name, address) = (member.name.clone(), member.address.clone());
             self.0.peers.add(Peer { id: *id, name, address });
         }
     }
 
     fn name(&self, node: NodeId) -> String {
-        let ring = self.0.ring.lock().expect("no holder panics");
+        let ring = self.0.ring.lock().expect("not poisoned");
         ring.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone())
     }
 
-    /// Sends a request to the protocol and waits for its outcome.
-    async fn ask(&self, request: impl FnOnce(RequestId) -> Request) -> Result<Number, Status> {
-        let outcome = self.0.callers.ask(request).await.unwrap_or(Err(Refusal::Stopping));
-        outcome.map_err(|refusal| match refusal {
-            Refusal::Taken => refuse(TAKEN, "somebody else has the lock"),
-            Refusal::NotHeld => refuse(LOST, "the lock is not held: it was released or revoked"),
-            Refusal::Full => {
-                exhausted("too many callers wait at this node; ask another", Duration::from_secs(1))
+    /// Sends a request to the protocol and waits for its response.
+    async fn submit(
+        &self,
+        request: impl FnOnce(RequestId) -> Request,
+    ) -> Result<FencingToken, Status> {
+        let outcome = self.0.requests.ask(request).await.unwrap_or(Err(Error::Stopping));
+        outcome.map_err(|error| match error {
+            Error::Taken => precondition_failed(TAKEN, "another client holds the lock"),
+            Error::NotHeld => {
+                precondition_failed(LOST, "the lock is not held: it was released or revoked")
             }
-            Refusal::Stopping => Status::unavailable("this node is stopping; ask another"),
+            Error::QueueFull => {
+                exhausted("too many clients wait at this node; try another", Duration::from_secs(1))
+            }
+            Error::Stopping => Status::unavailable("this node is stopping; try another"),
         })
     }
 }
 
-fn refuse(reason: &str, message: &str) -> Status {
+fn precondition_failed(reason: &str, message: &str) -> Status {
     status_with_reason(DOMAIN, Code::FailedPrecondition, reason, message, [])
 }
 
-/// Tells the protocol that a caller seems to be gone, unless its renewal was answered.
+/// Reports a disconnected client to the protocol if it is dropped before the renewal completes.
 struct Renewal<'a> {
     service: &'a Service,
-    number: Number,
-    is_answered: bool,
+    fencing_token: FencingToken,
+    is_complete: bool,
 }
 
 impl Drop for Renewal<'_> {
     fn drop(&mut self) {
-        if !self.is_answered {
-            let (inbox, abandon) = (self.service.0.inbox.clone(), Request::Abandon(self.number));
+        if !self.is_complete {
+            let (inbox, abandon) =
+                (self.service.0.inbox.clone(), Request::Abandon(self.fencing_token));
             tokio::spawn(async move { inbox.put(Input::Request(abandon)).await });
         }
     }
@@ -120,32 +126,36 @@ impl Drop for Renewal<'_> {
 impl EffectHandler<TokenRing> for Service {
     fn notify(&mut self, notification: Notification) {
         let event = match notification {
-            Notification::Settled(request_id, outcome) => {
-                return self.0.callers.settle(request_id, outcome);
+            Notification::Response(request_id, outcome) => {
+                return self.0.requests.settle(request_id, outcome);
             }
-            Notification::Revoked(number, reason) => {
-                self.0.ended.send_replace(number);
-                let why = match reason {
-                    Reason::Expired => "it was not renewed",
-                    Reason::Superseded => "there is a newer token",
-                    Reason::Stopping => "this node is stopping",
+            Notification::Revoked(fencing_token, reason) => {
+                self.0.ended.send_replace(fencing_token);
+                let cause = match reason {
+                    RevokeReason::Expired => "it was not renewed",
+                    RevokeReason::Superseded => "there is a newer token",
+                    RevokeReason::Stopping => "this node is stopping",
                 };
-                format!("revoked lock {number}: {why}")
+                format!("revoked lock {fencing_token}: {cause}")
             }
             Notification::Ring(ring) => {
-                *self.0.ring.lock().expect("no holder panics") = ring;
-                return self.link_ring();
+                *self.0.ring.lock().expect("not poisoned") = ring;
+                return self.connect_to_ring();
             }
-            Notification::Event(Event::Received(number)) => {
+            Notification::Event(Event::Received(fencing_token)) => {
                 if self.0.prints_token {
-                    print(format_args!("Token: {number}."));
+                    print(format_args!("Token: {fencing_token}."));
                 }
-                return tracing::debug!(%number, "received the token");
+                return tracing::debug!(%fencing_token, "received the token");
             }
-            Notification::Event(Event::Created(number)) => format!("created token {number}"),
-            Notification::Event(Event::Silent(node)) => format!("cannot reach {}", self.name(node)),
-            Notification::Event(Event::Returned(node)) => {
-                format!("hears {} again", self.name(node))
+            Notification::Event(Event::Created(fencing_token)) => {
+                format!("created token {fencing_token}")
+            }
+            Notification::Event(Event::Suspected(node)) => {
+                format!("cannot reach {}", self.name(node))
+            }
+            Notification::Event(Event::Recovered(node)) => {
+                format!("{} is reachable again", self.name(node))
             }
         };
         self.0.events.tell(&event);
@@ -171,8 +181,11 @@ impl LockService for Service {
         let left = time_left(request.metadata()).unwrap_or(Duration::MAX);
         let pb::LockRequest { label, lease_ms, r#try: is_try, wait_ms } = request.into_inner();
         let wait = if wait_ms == 0 { left } else { Duration::from_millis(wait_ms.into()) };
-        if label.len() > LABEL_LIMIT {
-            return Err(invalid("label", format!("{} bytes; at most {LABEL_LIMIT}", label.len())));
+        if label.len() > MAX_LABEL_BYTES {
+            return Err(invalid(
+                "label",
+                format!("{} bytes; at most {MAX_LABEL_BYTES}", label.len()),
+            ));
         }
         let lease_ms = if lease_ms == 0 { DEFAULT_LEASE.as_millis() as u32 } else { lease_ms };
         if !LEASES_MS.contains(&lease_ms) {
@@ -180,25 +193,28 @@ impl LockService for Service {
         }
         let lease = Duration::from_millis(lease_ms.into());
         let lock = Lock { label, lease, is_try };
-        let waiting = timeout(wait, self.ask(|request_id| Request::Lock(request_id, lock)));
-        let late = |_| Status::deadline_exceeded("the lock did not become free in time");
-        let Number(fence) = waiting.await.map_err(late)??;
-        Ok(Response::new(pb::LockResponse { fence, lease_ms }))
+        let waiting = timeout(wait, self.submit(|request_id| Request::Lock(request_id, lock)));
+        let timed_out = |_| Status::deadline_exceeded("the lock did not become free in time");
+        let FencingToken(fencing_token) = waiting.await.map_err(timed_out)??;
+        Ok(Response::new(pb::LockResponse { fencing_token, lease_ms }))
     }
 
     async fn renew(
         &self,
         request: tonic::Request<pb::RenewRequest>,
     ) -> Result<Response<pb::RenewResponse>, Status> {
-        let pb::RenewRequest { fence, wait_ms } = request.into_inner();
-        let number = self.ask(|request_id| Request::Renew(request_id, Number(fence))).await?;
-        let mut renewal = Renewal { service: self, number, is_answered: false };
+        let pb::RenewRequest { fencing_token, wait_ms } = request.into_inner();
+        let fencing_token = self
+            .submit(|request_id| Request::Renew(request_id, FencingToken(fencing_token)))
+            .await?;
+        let mut renewal = Renewal { service: self, fencing_token, is_complete: false };
         let mut ended = self.0.ended.subscribe();
-        let wait = Duration::from_millis(wait_ms.min(RENEWAL_WAIT_LIMIT_MS).into());
-        let has_ended = timeout(wait, ended.wait_for(|ended| number <= *ended)).await.is_ok();
-        renewal.is_answered = true;
+        let wait = Duration::from_millis(wait_ms.min(MAX_RENEWAL_WAIT_MS).into());
+        let has_ended =
+            timeout(wait, ended.wait_for(|ended| fencing_token <= *ended)).await.is_ok();
+        renewal.is_complete = true;
         if has_ended {
-            return Err(refuse(LOST, "the lock was revoked"));
+            return Err(precondition_failed(LOST, "the lock was revoked"));
         }
         Ok(Response::new(pb::RenewResponse {}))
     }
@@ -207,9 +223,9 @@ impl LockService for Service {
         &self,
         request: tonic::Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {
-        let number = Number(request.into_inner().fence);
-        self.ask(|request_id| Request::Unlock(request_id, number)).await?;
-        self.0.ended.send_replace(number);
+        let fencing_token = FencingToken(request.into_inner().fencing_token);
+        self.submit(|request_id| Request::Unlock(request_id, fencing_token)).await?;
+        self.0.ended.send_replace(fencing_token);
         Ok(Response::new(pb::UnlockResponse {}))
     }
 
@@ -217,7 +233,7 @@ impl LockService for Service {
         &self,
         _: tonic::Request<pb::StartRequest>,
     ) -> Result<Response<pb::StartResponse>, Status> {
-        let Number(number) = self.ask(Request::Start).await?;
-        Ok(Response::new(pb::StartResponse { number }))
+        let FencingToken(fencing_token) = self.submit(Request::Start).await?;
+        Ok(Response::new(pb::StartResponse { fencing_token }))
     }
 }

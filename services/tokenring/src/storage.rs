@@ -13,10 +13,10 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// Opens the file of the node `name` in a folder, and returns the round in it.
-    pub(crate) fn open(folder: &Path, name: &str) -> anyhow::Result<(Self, Option<u64>)> {
-        fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-        let path = folder.join(format!("{name}.round"));
+    /// Opens the file of the node `name` in a directory, and returns the round in it.
+    pub(crate) fn open(directory: &Path, name: &str) -> anyhow::Result<(Self, Option<u64>)> {
+        fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+        let path = directory.join(format!("{name}.round"));
         let round = match fs::read_to_string(&path) {
             Ok(text) => Some(text.trim().parse().ok()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -24,7 +24,7 @@ impl Storage {
         };
         ensure!(
             round != Some(None),
-            "{}: not a number; the node needs it to use no fencing number twice. If it is lost, \
+            "{}: not a number; the node needs it to keep fencing tokens unique. If it is lost, \
              write a number greater than the round of all other nodes into it",
             path.display()
         );
@@ -44,15 +44,15 @@ mod tests {
 
     #[test]
     fn round_survives_and_a_damaged_file_is_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        let (storage, round) = Storage::open(folder.path(), "l1").unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let (storage, round) = Storage::open(directory.path(), "l1").unwrap();
         assert_eq!(round, None);
         storage.write(7).unwrap();
         storage.write(8).unwrap();
-        assert_eq!(Storage::open(folder.path(), "l1").unwrap().1, Some(8));
-        assert_eq!(Storage::open(folder.path(), "l2").unwrap().1, None);
-        fs::write(folder.path().join("l1.round"), "").unwrap();
-        let error = Storage::open(folder.path(), "l1").unwrap_err().to_string();
+        assert_eq!(Storage::open(directory.path(), "l1").unwrap().1, Some(8));
+        assert_eq!(Storage::open(directory.path(), "l2").unwrap().1, None);
+        fs::write(directory.path().join("l1.round"), "").unwrap();
+        let error = Storage::open(directory.path(), "l1").unwrap_err().to_string();
         assert!(error.contains("l1.round: not a number"), "{error}");
     }
 }

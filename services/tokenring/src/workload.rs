@@ -1,5 +1,5 @@
-//! What `ensemble test tokenring` does: clients take the lock in turns, and its fencing numbers
-//! have to tell them apart.
+//! The workload of `ensemble test tokenring`: clients compete for the lock, and the checkers verify
+//! the fencing tokens.
 
 mod bugs;
 
@@ -11,27 +11,27 @@ use fault_test::{
 };
 use rand::Rng as _;
 use serde_json::json;
-use tokenring_protocol::HOPS;
+use tokenring_protocol::HOPS_PER_ROUND;
 use tokio::time::sleep;
 
-use crate::client::{self, LockError, Terms};
+use crate::client::{self, LockError, LockOptions};
 
-/// Short, because the lock of a frozen client must not stop the others for long.
+/// Short, because the lock of a paused client must not block the others for long.
 const LEASE: Duration = Duration::from_secs(1);
-const LONGEST_USE: Duration = Duration::from_millis(20);
+const MAX_HOLD_TIME: Duration = Duration::from_millis(20);
 
-/// The proof of the distributed lock.
+/// The fault test of the distributed lock.
 pub static WORKLOAD: Workload = Workload {
     system: "tokenring",
-    about: "Clients take the lock, keep it for a moment and release it. Some give up at once if \
-            another one has it.",
+    about: "Clients take the lock, keep it for a moment and release it. Some fail at once if \
+            another client holds it.",
     client: |client| Box::pin(lock(client)),
     finish: None,
-    judge: |history| vec![has_own_number(history), has_one_holder(history)],
+    judge: |history| vec![check_unique(history), check_mutual_exclusion(history)],
     faults: NemesisConfig {
         role: "tokenring-node",
         kinds: FaultKind::ALL,
-        // The last node goes on alone.
+        // One node alone keeps the lock available.
         at_once: |nodes| nodes.saturating_sub(1),
         is_target: |view| view["has_token"] == true,
         repair: Duration::ZERO,
@@ -45,11 +45,11 @@ async fn lock(mut client: Client) -> Result<(), Failure> {
     while client.next().await {
         let is_try = client.random.random_bool(0.2);
         let wait = client.deadline();
-        let terms = Terms { lease: LEASE, wait, is_try, ..Terms::default() };
+        let options = LockOptions { lease: LEASE, wait, is_try, ..LockOptions::default() };
         let call = client.begin("lock", json!({ "try": is_try }));
-        let guard = match ring.lock(&terms).await {
+        let guard = match ring.lock(&options).await {
             Ok(guard) => guard,
-            Err(error @ (LockError::Taken | LockError::Late)) => {
+            Err(error @ (LockError::Taken | LockError::TimedOut)) => {
                 call.failed(error);
                 continue;
             }
@@ -58,10 +58,10 @@ async fn lock(mut client: Client) -> Result<(), Failure> {
                 continue;
             }
         };
-        let fence = guard.fence();
-        call.answered(json!({ "fence": fence }));
-        sleep(client.random.random_range(Duration::ZERO..=LONGEST_USE)).await;
-        let call = client.begin("unlock", json!({ "fence": fence }));
+        let fencing_token = guard.fencing_token();
+        call.answered(json!({ "fencing_token": fencing_token }));
+        sleep(client.random.random_range(Duration::ZERO..=MAX_HOLD_TIME)).await;
+        let call = client.begin("unlock", json!({ "fencing_token": fencing_token }));
         match guard.unlock().await {
             Ok(()) => call.answered(json!("released")),
             Err(error) => call.unknown(error),
@@ -70,50 +70,63 @@ async fn lock(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// No two locks have the same number.
-fn has_own_number(history: &History) -> CheckResult {
+/// Checks that no two locks have the same fencing token.
+fn check_unique(history: &History) -> CheckResult {
     let (mut users, mut checked, mut violation) = (BTreeMap::new(), 0, None);
-    for (place, _, answer) in history.answered("lock") {
+    for (index, _, response) in history.answered("lock") {
         checked += 1;
-        let fence = answer["fence"].as_u64();
-        if let Some(other) = users.insert(fence, place) {
-            let reason = format!("two locks have the fencing number {}", answer["fence"]);
-            violation = violation.or(Some(Violation { reason, calls: vec![other, place] }));
+        let fencing_token = response["fencing_token"].as_u64();
+        if let Some(other) = users.insert(fencing_token, index) {
+            let reason = format!("two locks have the fencing token {}", response["fencing_token"]);
+            violation = violation.or(Some(Violation { reason, calls: vec![other, index] }));
         }
     }
-    let title = "No fencing number is used for two locks";
-    CheckResult::new("tokenring/own-number", title, checked, violation)
+    let title = "No fencing token is used for two locks";
+    CheckResult::new("tokenring/unique-fencing-token", title, checked, violation)
 }
 
-/// The locks of one token exclude each other, and their numbers grow. Another token replaces one
-/// that seems to be lost, so their locks may overlap.
-fn has_one_holder(history: &History) -> CheckResult {
+/// A lock in the history.
+#[derive(Default)]
+struct HeldLock {
+    fencing_token: u64,
+    /// The indexes of its calls in the history.
+    calls: Vec<usize>,
+    /// The lock was certainly held until this time.
+    until_us: u64,
+}
+
+/// Checks that the locks of one circulating token exclude each other, and that their fencing tokens
+/// increase. Locks of different tokens may overlap, because a token that seems lost is regenerated.
+fn check_mutual_exclusion(history: &History) -> CheckResult {
     let unlocks = history.answered("unlock");
-    let unlocks = unlocks.map(|(place, call, _)| (call.input["fence"].as_u64(), (place, call)));
+    let unlocks =
+        unlocks.map(|(index, call, _)| (call.input["fencing_token"].as_u64(), (index, call)));
     let unlocks: BTreeMap<_, _> = unlocks.collect();
     let locks = history.answered("lock");
-    let locks =
-        locks.filter_map(|(place, call, answer)| Some((answer["fence"].as_u64()?, (place, call))));
+    let locks = locks.filter_map(|(index, call, response)| {
+        Some((response["fencing_token"].as_u64()?, (index, call)))
+    });
     let locks: BTreeMap<_, _> = locks.collect();
-    // The lock that lasted longest: its number, its calls, and until when it was certainly held.
-    let (mut longest, mut violation) = ((0, Vec::new(), 0), None);
-    for (fence, (place, call)) in &locks {
-        let is_same_token = longest.0 / HOPS == fence / HOPS;
-        if is_same_token && call.ended_us < longest.2 {
-            let reason = format!("lock {fence} was given before the end of lock {}", longest.0);
-            let calls = longest.1.into_iter().chain([*place]).collect();
+    let (mut latest, mut violation) = (HeldLock::default(), None);
+    for (fencing_token, (index, call)) in &locks {
+        let is_same_token = latest.fencing_token / HOPS_PER_ROUND == fencing_token / HOPS_PER_ROUND;
+        if is_same_token && call.ended_us < latest.until_us {
+            let earlier = latest.fencing_token;
+            let reason =
+                format!("lock {fencing_token} was granted before the end of lock {earlier}");
+            let calls = latest.calls.into_iter().chain([*index]).collect();
             violation = Some(Violation { reason, calls });
             break;
         }
         // A lock that was released was held until then. Others may have been revoked at once.
-        let (calls, until_us) = match unlocks.get(&Some(*fence)) {
-            Some((unlock, released)) => (vec![*place, *unlock], released.began_us),
-            None => (vec![*place], call.began_us),
+        let (calls, until_us) = match unlocks.get(&Some(*fencing_token)) {
+            Some((unlock, released)) => (vec![*index, *unlock], released.began_us),
+            None => (vec![*index], call.began_us),
         };
-        if !is_same_token || longest.2 < until_us {
-            longest = (*fence, calls, until_us);
+        if !is_same_token || latest.until_us < until_us {
+            latest = HeldLock { fencing_token: *fencing_token, calls, until_us };
         }
     }
-    let title = "A token has one lock at a time, and the fencing numbers grow";
-    CheckResult::new("tokenring/one-holder", title, locks.len(), violation)
+    let title = "A token grants one lock at a time, with increasing fencing tokens";
+    CheckResult::new("tokenring/mutual-exclusion", title, locks.len(), violation)
 }

@@ -1,5 +1,5 @@
-//! Real nodes on loopback: how they join, leave and restart, and what bad input does. `ensemble
-//! prove tokenring` kills, freezes and cuts them off while callers take turns.
+//! Real nodes on loopback: how they join, leave and restart, and how they reject bad input.
+//! `ensemble test tokenring` kills, pauses and partitions them while clients compete for the lock.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::wait::until;
-use tokenring::client::{Client, LockError, Terms};
+use tokenring::client::{Client, LockError, LockOptions};
 
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 struct Ring {
     addresses: Vec<String>,
     nodes: Vec<Process>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Ring {
@@ -27,11 +27,11 @@ impl Ring {
         Self::start_with(count, &[])
     }
 
-    /// Starts nodes with these settings beside or over their own.
+    /// Starts nodes with these additional or overriding settings.
     fn start_with(count: usize, others: &[(&str, &str)]) -> Self {
         let addresses = (0..count).map(|_| free_address()).collect();
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut ring = Self { addresses, nodes: Vec::new(), folder };
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut ring = Self { addresses, nodes: Vec::new(), directory };
         for index in 0..count {
             ring.nodes.push(ring.start_node(index, others));
         }
@@ -43,10 +43,10 @@ impl Ring {
         machines.collect::<Vec<_>>().join(",")
     }
 
-    /// Starts a node with these settings beside or over its own.
+    /// Starts a node with these additional or overriding settings.
     fn start_node(&self, index: usize, others: &[(&str, &str)]) -> Process {
         let (id, machines) = (format!("l{}", index + 1), self.machines());
-        let directory = self.folder.path().to_str().expect("a name").to_owned();
+        let directory = self.directory.path().to_str().expect("a name").to_owned();
         let own = [
             ("TOKENRING_ID", &*id),
             ("TOKENRING_MACHINES", &machines),
@@ -72,44 +72,51 @@ impl Ring {
     }
 }
 
-/// An example of what the lock protects. No lease can stop a paused caller, so the resource rejects
-/// a smaller fencing number than it has seen.
+/// An example of a protected resource. No lease can stop a paused client, so the resource rejects a
+/// fencing token that is smaller than one it has seen.
 #[derive(Default)]
 struct Resource {
-    newest: u64,
+    highest: u64,
 }
 
 impl Resource {
-    fn accepts(&mut self, fence: u64) -> bool {
-        self.newest = self.newest.max(fence);
-        self.newest == fence
+    fn accepts(&mut self, fencing_token: u64) -> bool {
+        self.highest = self.highest.max(fencing_token);
+        self.highest == fencing_token
     }
 }
 
-fn terms() -> Terms {
-    Terms { wait: DEADLINE, ..Terms::default() }
+fn options() -> LockOptions {
+    LockOptions { wait: DEADLINE, ..LockOptions::default() }
 }
 
-async fn soon<T>(work: impl Future<Output = T>) -> T {
+async fn within_deadline<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, work).await.expect("in time")
 }
 
 #[tokio::test]
 async fn resource_rejects_the_old_holder_after_all_nodes_are_killed_and_restarted() {
     let (mut ring, mut resource) = (Ring::start(2), Resource::default());
-    let old = ring.client(0).lock(&terms()).await.expect("locked");
-    assert!(resource.accepts(old.fence()));
+    let old = ring.client(0).lock(&options()).await.expect("locked");
+    assert!(resource.accepts(old.fencing_token()));
     ring.nodes.clear();
     ring.nodes = (0..2).map(|index| ring.start_node(index, &[])).collect();
-    let new = ring.client(1).lock(&terms()).await.expect("locked");
-    assert!(resource.accepts(new.fence()), "{}, then {}", old.fence(), new.fence());
-    assert!(!resource.accepts(old.fence()));
+    let new = ring.client(1).lock(&options()).await.expect("locked");
+    assert!(
+        resource.accepts(new.fencing_token()),
+        "{}, then {}",
+        old.fencing_token(),
+        new.fencing_token()
+    );
+    assert!(!resource.accepts(old.fencing_token()));
 }
 
 #[tokio::test]
 async fn lock_fails_when_no_node_runs() {
     let client = Client::new(Connector::new(None), &["127.0.0.1:1".into()], DEADLINE / 1_000);
-    let error = soon(client.expect("an address").lock(&Terms::default())).await.expect_err("none");
+    let error = within_deadline(client.expect("an address").lock(&LockOptions::default()))
+        .await
+        .expect_err("none");
     assert!(error.to_string().starts_with("no node answers"), "{error}");
 }
 
@@ -117,15 +124,15 @@ async fn lock_fails_when_no_node_runs() {
 async fn nodes_join_and_leave() {
     let mut ring = Ring::start(2);
     ring.linked().await;
-    ring.client(0).lock(&terms()).await.expect("locked");
+    ring.client(0).lock(&options()).await.expect("locked");
     // The others do not have the third one in their files.
     ring.addresses.push(free_address());
     ring.nodes.push(ring.start_node(2, &[]));
-    let guard = ring.client(2).lock(&terms()).await.expect("the newcomer gets the token");
+    let guard = ring.client(2).lock(&options()).await.expect("the newcomer gets the token");
     ring.nodes[2].signal(Signal::TERM);
-    soon(guard.lost()).await;
+    within_deadline(guard.lost()).await;
     assert!(ring.nodes[2].ended(DEADLINE).await.success());
-    ring.client(1).lock(&terms()).await.expect("it has handed the token over");
+    ring.client(1).lock(&options()).await.expect("it has handed the token over");
 }
 
 #[tokio::test]
@@ -134,8 +141,8 @@ async fn second_node_with_a_name_is_rejected() {
     ring.linked().await;
     let address = free_address();
     let machines = format!("l1={address},l2={}", ring.addresses[1]);
-    let twin = ring.start_node(0, &[("TOKENRING_MACHINES", &machines)]);
-    let log = twin.refused(DEADLINE).await;
+    let duplicate = ring.start_node(0, &[("TOKENRING_MACHINES", &machines)]);
+    let log = duplicate.refused(DEADLINE).await;
     assert!(log.contains(&format!("l1 at {address} says that it is node 1")), "{log}");
 }
 
@@ -144,9 +151,9 @@ async fn invalid_requests_are_rejected() {
     let ring = Ring::start(1);
     let client = ring.client(0);
     for (invalid, reason) in [
-        (Terms { label: "x".repeat(201), ..terms() }, "label: 201 bytes"),
-        (Terms { label: "x".repeat(10 << 20), ..terms() }, "too large"),
-        (Terms { lease: Duration::from_millis(1), ..terms() }, "lease_ms: 1; 100 to"),
+        (LockOptions { label: "x".repeat(201), ..options() }, "label: 201 bytes"),
+        (LockOptions { label: "x".repeat(10 << 20), ..options() }, "too large"),
+        (LockOptions { lease: Duration::from_millis(1), ..options() }, "lease_ms: 1; 100 to"),
     ] {
         let error = client.lock(&invalid).await.expect_err("it is rejected").to_string();
         assert!(error.contains(reason), "{error}");
@@ -158,7 +165,7 @@ async fn invalid_settings_are_rejected_with_the_reason() {
     let ring = Ring::start(0);
     for (others, reason) in [
         ([("TOKENRING_ID", "l9"), ("TOKENRING_MACHINES", "l1=a:1,l2=b:1")], "TOKENRING_ID=l9: "),
-        ([("TOKENRING_MACHINES", "l1=a:1"), ("TOKENRING_PATIENCE_MS", "600")], "three times"),
+        ([("TOKENRING_MACHINES", "l1=a:1"), ("TOKENRING_TOKEN_TIMEOUT_MS", "600")], "three times"),
     ] {
         let log = ring.start_node(0, &others).refused(DEADLINE).await;
         assert!(log.contains(reason), "{log}");
@@ -173,69 +180,69 @@ async fn next_machine_must_be_the_next_one_that_runs() {
     let log = ring.start_node(1, &[("TOKENRING_NEXT", "l2")]).refused(DEADLINE).await;
     assert!(log.contains("TOKENRING_NEXT=l2: ") && log.contains("first to l1"), "{log}");
     let _skips_l3 = ring.start_node(1, &[("TOKENRING_NEXT", "l1")]);
-    ring.client(1).lock(&terms()).await.expect("locked");
+    ring.client(1).lock(&options()).await.expect("locked");
 }
 
 #[tokio::test]
 async fn node_asks_for_its_name_and_takes_commands_in_the_terminal() {
     let mut ring = Ring::start(0);
     ring.addresses = vec![free_address(), free_address()];
-    let patience = ("TOKENRING_PATIENCE_MS", "10000");
-    ring.nodes.push(ring.start_node(1, &[patience]));
-    let file = ring.folder.path().join("machines.txt");
+    let token_timeout = ("TOKENRING_TOKEN_TIMEOUT_MS", "10000");
+    ring.nodes.push(ring.start_node(1, &[token_timeout]));
+    let file = ring.directory.path().join("machines.txt");
     let machines = format!(r#"{{"l1": "{}", "l2": "{}"}}"#, ring.addresses[0], ring.addresses[1]);
     std::fs::write(&file, machines).expect("written");
     let variables = [
         ("ENSEMBLE_EXIT_WITH_PARENT", "off"),
         ("TOKENRING_MACHINES", file.to_str().expect("a name")),
-        ("TOKENRING_DIRECTORY", ring.folder.path().to_str().expect("a name")),
-        patience,
+        ("TOKENRING_DIRECTORY", ring.directory.path().to_str().expect("a name")),
+        token_timeout,
     ];
     let mut node = Process::start(env!("CARGO_BIN_EXE_tokenring-node"), variables);
     let mut input = node.child.stdin.take().expect("a pipe");
-    let mut type_in = async |lines: &str, answer: &str| {
+    let mut type_in = async |lines: &str, expected: &str| {
         writeln!(input, "{lines}").expect("it reads");
-        until(&node, async || node.log().contains(answer).then_some(())).await;
+        until(&node, async || node.log().contains(expected).then_some(())).await;
     };
     type_in("l1\nl2", "linked").await;
     type_in("start", "there is a token").await;
     type_in("open", "open: no such command").await;
     type_in("", "Token: ").await;
-    type_in("lock", "locked with the number").await;
-    let short = Terms { wait: Duration::from_millis(200), ..terms() };
-    let late = ring.client(1).lock(&short).await;
-    assert!(matches!(late, Err(LockError::Late)), "{late:?}");
+    type_in("lock", "locked with fencing token").await;
+    let short = LockOptions { wait: Duration::from_millis(200), ..options() };
+    let timed_out = ring.client(1).lock(&short).await;
+    assert!(matches!(timed_out, Err(LockError::TimedOut)), "{timed_out:?}");
     type_in("unlock", "unlocked").await;
-    ring.client(1).lock(&terms()).await.expect("it is free");
+    ring.client(1).lock(&options()).await.expect("it is free");
 }
 
 #[tokio::test]
 async fn commands_lock_run_and_unlock() {
     // On a busy machine, the token must not be replaced while a command has the lock.
-    let ring = Ring::start_with(2, &[("TOKENRING_PATIENCE_MS", "10000")]);
+    let ring = Ring::start_with(2, &[("TOKENRING_TOKEN_TIMEOUT_MS", "10000")]);
     ring.linked().await;
     let shell = ring.shell();
-    let number = shell.succeed("start").await.json[0]["number"].as_u64().expect("a number");
-    let locked = shell.succeed("lock").await.json[0]["number"].as_u64().expect("a number");
-    assert!(number < locked);
-    assert!(soon(shell.fail("lock", 1)).await.contains("has the lock already"));
+    let first = shell.succeed("start").await.json[0]["fencing_token"].as_u64().expect("a number");
+    let locked = shell.succeed("lock").await.json[0]["fencing_token"].as_u64().expect("a number");
+    assert!(first < locked);
+    assert!(within_deadline(shell.fail("lock", 1)).await.contains("has the lock already"));
     let other = ring.shell();
-    let refused = other.fail("lock --try -- true", 3).await;
-    assert!(refused.contains("somebody else has the lock"), "{refused}");
-    let short = Terms { wait: Duration::from_millis(200), ..terms() };
-    let late = ring.client(1).lock(&short).await;
-    assert!(matches!(late, Err(LockError::Late)), "{late:?}");
+    let rejected = other.fail("lock --try -- true", 3).await;
+    assert!(rejected.contains("another client holds the lock"), "{rejected}");
+    let short = LockOptions { wait: Duration::from_millis(200), ..options() };
+    let timed_out = ring.client(1).lock(&short).await;
+    assert!(matches!(timed_out, Err(LockError::TimedOut)), "{timed_out:?}");
     let status = other.succeed("status").await;
     assert!(status.text.contains(&locked.to_string()), "{status:?}");
     shell.succeed("unlock").await;
     shell.fail("unlock", 1).await;
 
-    let file = ring.folder.path().join("fence");
-    let (script, target) = (ring.folder.path().join("script"), file.display());
+    let file = ring.directory.path().join("fencing_token");
+    let (script, target) = (ring.directory.path().join("script"), file.display());
     std::fs::write(&script, format!("echo $ENSEMBLE_FENCE > {target}\nexit 7")).expect("written");
     other.fail(&format!("lock -- sh {}", script.display()), 7).await;
-    let fence = std::fs::read_to_string(file).expect("the command has run");
-    assert!(locked < fence.trim().parse().expect("a number"));
+    let fencing_token = std::fs::read_to_string(file).expect("the command has run");
+    assert!(locked < fencing_token.trim().parse().expect("a number"));
     other.fail("lock -- no-such-program", 127).await;
     let checked = other.succeed("check --during 1").await;
     assert_ne!(checked.json[0][0]["holds"], false, "{checked:?}");
@@ -244,8 +251,8 @@ async fn commands_lock_run_and_unlock() {
 #[tokio::test]
 async fn command_gets_sigterm_when_its_lock_is_lost() {
     let mut ring = Ring::start(1);
-    let (shell, started) = (ring.shell(), ring.folder.path().join("started"));
-    let script = ring.folder.path().join("script");
+    let (shell, started) = (ring.shell(), ring.directory.path().join("started"));
+    let script = ring.directory.path().join("script");
     let lines =
         format!("trap 'exit 0' TERM\ntouch {}\nwhile :; do sleep 0.1; done", started.display());
     std::fs::write(&script, lines).expect("written");
@@ -253,6 +260,6 @@ async fn command_gets_sigterm_when_its_lock_is_lost() {
     let running = tokio::spawn(async move { shell.fail(&line, 3).await });
     until(&ring.nodes[0], async || started.exists().then_some(())).await;
     ring.nodes[0].child.kill().expect("it runs");
-    let reason = soon(running).await.expect("it does not panic");
+    let reason = within_deadline(running).await.expect("it does not panic");
     assert!(reason.contains("the lock is lost"), "{reason}");
 }

@@ -62,35 +62,37 @@ class Row {
       this.samples.push({
         done,
         rate: number(view.rate),
-        window: number(view.window),
+        window: number(view.cwnd),
         lost: number(view.lost),
       });
       if (this.samples.length > SAMPLES) this.samples.shift();
     }
     this.title.textContent =
-      `${text(view.name)} ${view.arrives ? "from" : "to"} ${text(view.peer)}` +
+      `${text(view.name)} ${view.is_upload ? "from" : "to"} ${text(view.peer)}` +
       (runs ? "" : `: ${text(view.state)}`);
     this.bar.value = view.state === "done" || size === 0 ? 1 : done / size;
     this.facts.textContent =
-      `${bytes(done)} of ${bytes(size)} · ${bytes(view.rate)}/s · window ${bytes(view.window)}, ` +
-      `${bytes(view.in_flight)} in flight · round trip ${number(view.round_trip_us) / 1000} ms · ` +
+      `${bytes(done)} of ${bytes(size)} · ${bytes(view.rate)}/s · window ${bytes(view.cwnd)}, ` +
+      `${bytes(view.in_flight)} in flight · RTT ${number(view.smoothed_rtt_us) / 1000} ms · ` +
       `${count(view.lost)} of ${count(view.sent)} packets lost` +
-      (number(view.datagram) > 0 ? ` · datagrams of ${number(view.datagram)} bytes` : "");
+      (number(view.max_datagram_size) > 0
+        ? ` · datagrams of ${number(view.max_datagram_size)} bytes`
+        : "");
     this.draw();
   }
 
   /** Each curve fills the height of the chart. A packet that was lost is a line at the bottom. */
   draw() {
     const points = (name) => {
-      const most = Math.max(1, ...this.samples.map((sample) => sample[name]));
+      const max = Math.max(1, ...this.samples.map((sample) => sample[name]));
       return this.samples
-        .map((sample, at) => `${place(at)},${HEIGHT - (sample[name] / most) * (HEIGHT - 4)}`)
+        .map((sample, at) => `${xOf(at)},${HEIGHT - (sample[name] / max) * (HEIGHT - 4)}`)
         .join(" ");
     };
     set(this.rate, { points: points("rate") });
     set(this.window, { points: points("window") });
     const lost = this.samples.flatMap((sample, at) =>
-      at > 0 && sample.lost > this.samples[at - 1].lost ? [`M${place(at)} ${HEIGHT}v-8`] : [],
+      at > 0 && sample.lost > this.samples[at - 1].lost ? [`M${xOf(at)} ${HEIGHT}v-8`] : [],
     );
     this.losses.replaceChildren(svg("path", { d: lost.join("") }));
     this.chart.toggleAttribute("hidden", this.samples.length < 2);
@@ -98,7 +100,7 @@ class Row {
   }
 }
 
-const place = (at) => (at * WIDTH) / (SAMPLES - 1);
+const xOf = (at) => (at * WIDTH) / (SAMPLES - 1);
 
 const line = (name) =>
   svg("polyline", {

@@ -10,22 +10,22 @@ use transfer_protocol::{Message, Packet};
 
 use crate::wire;
 
-/// The pause between two pings of an address, and the time until it counts as silent.
+/// The interval between two pings of an address, and the time until it counts as silent.
 const PING_INTERVAL: Duration = Duration::from_millis(200);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The addresses of one server. Clones remember together which one has answered.
+/// The addresses of one server. Clones share which address has responded.
 #[derive(Clone, Debug)]
 pub struct Addresses(Arc<Mutex<Vec<SocketAddr>>>);
 
 /// The result of a ping.
 #[derive(Debug)]
 pub(crate) enum Reachability {
-    /// A server of ours is there, whatever its key.
-    Answers,
-    /// A firewall drops the datagrams, or a server of the document ignores them.
+    /// A `transfer-server` responds, whatever its key.
+    Responds,
+    /// A firewall drops the datagrams, or a legacy server ignores them.
     Silent,
-    /// The operating system knows why nothing can answer.
+    /// The operating system reports an error, such as a closed port.
     Unreachable(io::Error),
 }
 
@@ -40,10 +40,10 @@ impl Addresses {
         Ok(found.with_context(|| format!("{name}: cannot find this HOST:PORT"))?.collect())
     }
 
-    /// The addresses that are worth a greeting: one that answers, else the silent ones, else all,
-    /// because the server may be starting.
+    /// Returns the addresses to try: one that responds, else the silent ones, else all, because the
+    /// server may be starting.
     pub(crate) fn candidates(&self) -> Vec<SocketAddr> {
-        let all = self.0.lock().expect("no holder panics").clone();
+        let all = self.0.lock().expect("not poisoned").clone();
         if all.len() == 1 {
             return all;
         }
@@ -52,19 +52,19 @@ impl Addresses {
             let found = all.iter().zip(&results).filter(|(_, result)| test(result));
             Some(found.map(|(address, _)| *address).collect::<Vec<_>>()).filter(|it| !it.is_empty())
         };
-        with(|result| matches!(result, Reachability::Answers))
+        with(|result| matches!(result, Reachability::Responds))
             .or_else(|| with(|result| matches!(result, Reachability::Silent)))
             .unwrap_or(all)
     }
 
     /// Uses only this address from now on.
     pub(crate) fn choose(&self, address: SocketAddr) {
-        *self.0.lock().expect("no holder panics") = vec![address];
+        *self.0.lock().expect("not poisoned") = vec![address];
     }
 
-    /// Pings all addresses, to explain a silence.
+    /// Pings all addresses, to explain a timeout.
     pub(crate) fn diagnose(&self) -> Vec<(SocketAddr, Reachability)> {
-        let all = self.0.lock().expect("no holder panics").clone();
+        let all = self.0.lock().expect("not poisoned").clone();
         let results = ping(&all, 0);
         all.into_iter().zip(results).collect()
     }
@@ -89,7 +89,7 @@ pub(crate) fn bind_for(address: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })
 }
 
-/// Pings until one address answers, or at most `silent_limit` are still silent.
+/// Pings until one address responds, or at most `silent_limit` are still silent.
 fn ping(addresses: &[SocketAddr], silent_limit: usize) -> Vec<Reachability> {
     let timeout = PING_INTERVAL / addresses.len().max(1) as u32;
     // Only a connected socket learns of ICMP errors.
@@ -110,11 +110,11 @@ fn ping(addresses: &[SocketAddr], silent_limit: usize) -> Vec<Reachability> {
                 break 'rounds;
             }
             let Some(socket) = &pings[at].0 else { continue };
-            // A server answers that it does not know this transfer.
-            let ping = wire::encode(&Packet { id: chassis::seed(), message: Message::Begin(0) });
+            // A server responds to an unknown connection id with a stateless reset.
+            let ping = wire::encode(&Packet { id: chassis::seed(), message: Message::SendFrom(0) });
             match socket.send(&ping).and_then(|_| socket.recv(&mut [0; 2_048])) {
                 Ok(_) => {
-                    pings[at].1 = Reachability::Answers;
+                    pings[at].1 = Reachability::Responds;
                     break 'rounds;
                 }
                 Err(error) if is_timeout(&error) => (),

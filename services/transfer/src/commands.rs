@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use transfer_protocol::View;
 
 use crate::PANEL;
-use crate::client::{Addresses, Client, GetOptions, Kind, Summary, Watch};
+use crate::client::{Addresses, Client, GetOptions, Kind, OnProgress, Summary};
 use crate::role::check_key;
 use crate::source::spool;
 
@@ -29,7 +29,7 @@ const BAR: usize = 24;
 #[derive(Debug, Parser)]
 #[command(
     name = "transfer",
-    after_help = "Without a key anyone on the way can read the files. Set TRANSFER_KEY to the \
+    after_help = "Without a key anyone on the path can read the files. Set TRANSFER_KEY to the \
                   same text at the server and here, or use --key.
 
 Examples:
@@ -55,8 +55,8 @@ enum Transfer {
         /// Their names, or HOST:PORT/NAME
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// The folder to write to
-        #[arg(long, value_name = "FOLDER", default_value = ".")]
+        /// The directory to write to
+        #[arg(long, value_name = "DIRECTORY", default_value = ".")]
         into: PathBuf,
         /// Replace local files that are different
         #[arg(long)]
@@ -67,7 +67,7 @@ enum Transfer {
     /// List the files of a server
     List {
         /// HOST:PORT, a directory, or HOST:PORT/DIRECTORY [default: the server that runs here]
-        place: Option<String>,
+        location: Option<String>,
         /// A file with the key [default: the variable TRANSFER_KEY]
         #[arg(long, value_name = "FILE")]
         key: Option<Secret>,
@@ -80,7 +80,7 @@ struct Options {
     /// Continue an interrupted transfer of the same file
     #[arg(long)]
     resume: bool,
-    /// The most bytes per second, such as 500k or 20M
+    /// The maximum rate in bytes per second, such as 500k or 20M
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     limit: Option<u64>,
     /// A file with the key [default: the variable TRANSFER_KEY]
@@ -95,8 +95,8 @@ impl Run for Transfer {
                 files.last().is_some_and(|last| !last.exists() && split(last).is_some())
             }
             Self::Get { names, .. } => names.iter().all(|name| split(Path::new(name)).is_some()),
-            Self::List { place, .. } => {
-                place.as_ref().is_some_and(|place| split(Path::new(place)).is_some())
+            Self::List { location, .. } => {
+                location.as_ref().is_some_and(|location| split(Path::new(location)).is_some())
             }
             Self::Check(_) => return Usage::REQUEST,
         };
@@ -110,7 +110,7 @@ impl Run for Transfer {
             Self::Get { names, into, force, options } => {
                 get(session, &names, &into, force, &options).await
             }
-            Self::List { place, key } => list(session, &place.unwrap_or_default(), key).await,
+            Self::List { location, key } => list(session, &location.unwrap_or_default(), key).await,
             Self::Check(check) => check.run(session, &PANEL).await,
         }
     }
@@ -132,7 +132,7 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
     }
     let names = paths.iter().map(|path| name_at_server(path, &target));
     let names = names.collect::<Result<Vec<_>, _>>()?;
-    refuse_duplicates(names.iter().map(String::as_str))?;
+    reject_duplicates(names.iter().map(String::as_str))?;
     let (client, resume) = (options.connect(session, server).await?, options.resume);
     let mut skipped = Vec::new();
     for (path, name) in paths.into_iter().zip(names) {
@@ -144,12 +144,12 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
             return Err(Failure::new("a stream cannot be resumed").remedy("leave out --resume"));
         }
         let (client, sent) = (client.clone(), name.clone());
-        let work = move |watch: Watch<'_>| match is_input {
+        let work = move |on_progress: OnProgress<'_>| match is_input {
             true => {
                 let file = spool(std::io::stdin()).context("standard input")?;
-                client.put(file, &sent, false, watch)
+                client.put(file, &sent, false, on_progress)
             }
-            false => client.put_path(&path, &sent, resume, watch),
+            false => client.put_path(&path, &sent, resume, on_progress),
         };
         skipped.extend(report(session, "sent", &name, work).await?);
     }
@@ -162,8 +162,8 @@ fn name_at_server(path: &Path, target: &str) -> Result<String, Failure> {
         return Ok(target.to_owned());
     }
     // `.` and `..` have their names only in the whole path.
-    let whole = path.file_name().is_none().then(|| path.canonicalize().ok()).flatten();
-    match whole.as_deref().unwrap_or(path).file_name().and_then(|name| name.to_str()) {
+    let absolute = path.file_name().is_none().then(|| path.canonicalize().ok()).flatten();
+    match absolute.as_deref().unwrap_or(path).file_name().and_then(|name| name.to_str()) {
         Some(name) if path != Path::new("-") => Ok(format!("{target}{name}")),
         Some(_) | None => {
             Err(Failure::new(format!("{}: has no name for the server", path.display()))
@@ -174,29 +174,30 @@ fn name_at_server(path: &Path, target: &str) -> Result<String, Failure> {
 
 async fn get(
     session: &Session,
-    places: &[String],
+    locations: &[String],
     into: &Path,
     force: bool,
     options: &Options,
 ) -> Result<(), Failure> {
-    let places = places.iter().map(|place| locate(place)).collect::<Vec<_>>();
-    if let Some((Some(server), _)) = places.iter().find(|(_, name)| name.is_empty()) {
+    let locations = locations.iter().map(|location| locate(location)).collect::<Vec<_>>();
+    if let Some((Some(server), _)) = locations.iter().find(|(_, name)| name.is_empty()) {
         return Err(Failure::new(format!("{server}: names no file")).remedy("use HOST:PORT/NAME"));
     }
-    refuse_duplicates(places.iter().filter_map(|(_, name)| name.rsplit('/').next()))?;
+    reject_duplicates(locations.iter().filter_map(|(_, name)| name.rsplit('/').next()))?;
     let mut skipped = Vec::new();
-    for (server, name) in places {
+    for (server, name) in locations {
         let client = options.connect(session, server).await?;
         let (into, wanted) = (into.to_owned(), name.clone());
         let options = GetOptions { resume: options.resume, force };
-        let work = move |watch: Watch<'_>| client.get(&wanted, &into, options, watch);
+        let work =
+            move |on_progress: OnProgress<'_>| client.get(&wanted, &into, options, on_progress);
         skipped.extend(report(session, "received", &name, work).await?);
     }
     fail_if_skipped(&skipped)
 }
 
-async fn list(session: &Session, place: &str, key: Option<Secret>) -> Result<(), Failure> {
-    let (server, name) = locate(place);
+async fn list(session: &Session, location: &str, key: Option<Secret>) -> Result<(), Failure> {
+    let (server, name) = locate(location);
     let client = Options { resume: false, limit: None, key }.connect(session, server).await?;
     let entries = tokio::task::spawn_blocking(move || client.list(&name)).await??;
     let mut table = Table::new(["NAME", "SIZE"]);
@@ -212,7 +213,7 @@ async fn list(session: &Session, place: &str, key: Option<Secret>) -> Result<(),
     Ok(())
 }
 
-fn refuse_duplicates<'a>(mut names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
+fn reject_duplicates<'a>(mut names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
     let mut seen = BTreeSet::new();
     names.find(|name| !seen.insert(*name)).map_or(Ok(()), |name| {
         Err(Failure::new(format!("{name}: two files would get this name"))
@@ -230,10 +231,10 @@ fn fail_if_skipped(skipped: &[String]) -> Result<(), Failure> {
 }
 
 /// Splits `NAME`, `HOST:PORT` or `HOST:PORT/NAME` into the server and the name.
-fn locate(place: &str) -> (Option<String>, String) {
-    let (server, name) = match split(Path::new(place)) {
+fn locate(location: &str) -> (Option<String>, String) {
+    let (server, name) = match split(Path::new(location)) {
         Some((server, name)) => (Some(server), name.unwrap_or_default()),
-        None => (None, place.to_owned()),
+        None => (None, location.to_owned()),
     };
     (server, name.trim_end_matches('/').to_owned())
 }
@@ -262,8 +263,14 @@ impl Options {
         };
         let key = key.map(|key| key.trim().to_owned());
         key.as_deref().map_or(Ok(()), check_key)?;
-        let (patience, silence_timeout) = (session.deadline(), session.timeout());
-        Ok(Client { server: server.await??, key, limit: self.limit, patience, silence_timeout })
+        let (handshake_timeout, idle_timeout) = (session.deadline(), session.timeout());
+        Ok(Client {
+            server: server.await??,
+            key,
+            rate_limit: self.limit,
+            handshake_timeout,
+            idle_timeout,
+        })
     }
 }
 
@@ -273,23 +280,23 @@ async fn report(
     session: &Session,
     done: &str,
     name: &str,
-    work: impl FnOnce(Watch<'_>) -> anyhow::Result<Summary> + Send + 'static,
+    work: impl FnOnce(OnProgress<'_>) -> anyhow::Result<Summary> + Send + 'static,
 ) -> Result<Vec<String>, Failure> {
     let (progress, mut views) = mpsc::channel::<View>(1);
     let started = Instant::now();
     let working = tokio::task::spawn_blocking(move || {
         work(&mut |view| {
-            // A slow terminal misses some.
+            // A slow terminal misses some updates.
             let _ = progress.try_send(view.clone());
             !progress.is_closed()
         })
     });
     while let Some(view) = views.recv().await {
-        session.status(line(name, &view, started.elapsed())).await;
+        session.status(progress_line(name, &view, started.elapsed())).await;
     }
     let Summary { files, bytes, skipped, is_unverified } = working.await??;
     if is_unverified {
-        session.progress("sent in the protocol of Lab 1, without a hash, mode or time").await;
+        session.progress("sent to a legacy server, without a hash, mode or time").await;
     }
     let seconds = started.elapsed().as_secs_f64();
     let rate = size((bytes as f64 / seconds) as u64);
@@ -301,7 +308,7 @@ async fn report(
 }
 
 /// A progress bar with the rate and the time left.
-fn line(name: &str, view: &View, elapsed: Duration) -> String {
+fn progress_line(name: &str, view: &View, elapsed: Duration) -> String {
     let share = view.done as f64 / view.size.max(1) as f64;
     let rate = view.done as f64 / elapsed.as_secs_f64();
     let left = (view.size - view.done) as f64 / rate.max(1.0);

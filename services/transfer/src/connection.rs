@@ -1,5 +1,6 @@
-//! The driver of one end of a transfer: its timers, its file and its hash. The protocol says which
-//! bytes go where, and this moves them between the file and the socket's buffers with one copy.
+//! A connection: the driver of one transfer, with its timers, its file and its hash. The protocol
+//! decides which bytes go where, and this module moves them between the file and the socket's
+//! buffers with one copy.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,13 +10,13 @@ use std::time::Duration;
 use chassis::platform::{FileExt as _, read_vectored_at, write_vectored_at};
 use protocol::{Effect, Input, Outbox, Protocol as _};
 use transfer_protocol::{
-    Message, Notification, Packet, Part, Record, Request, Timer, Transfer, document,
+    Chunk, Message, Notification, Packet, Record, Request, Timer, Transfer, compat,
 };
 
 use crate::partial::{self, Partial};
-use crate::socket::{LENGTH_LIMIT, Peer, Socket};
+use crate::socket::{MAX_UDP_PAYLOAD, Peer, Socket};
 use crate::source::{Source, changed};
-use crate::wire::{self, Cipher, DATA_HEADER, SEAL, SEAL_HEADER, Side};
+use crate::wire::{self, Cipher, DATA_HEADER, SEAL_HEADER, SEAL_OVERHEAD, Side};
 
 /// The hash is computed in blocks of this length, between other work.
 const HASH_BLOCK: u64 = 128 << 10;
@@ -26,9 +27,9 @@ pub(crate) enum Content {
     None,
     /// A file to send.
     Source(Source),
-    /// A file that arrives.
+    /// A file that is being received.
     Partial(Partial),
-    /// The list of a directory, in a file without a name, and its length.
+    /// A directory listing in an unnamed temporary file, and its length.
     List(File, u64),
 }
 
@@ -50,41 +51,57 @@ pub(crate) struct Shared {
     pub(crate) side: Side,
     /// The block of a file that is hashed.
     pub(crate) block: Vec<u8>,
-    /// Notifications for the owner of the endpoint, with the number of their transfer.
+    /// Notifications for the owner of the endpoint, with the local id of their connection.
     pub(crate) notifications: Vec<(u64, Notification)>,
 }
 
-/// Datagrams that leave together.
+/// Datagrams that are sent with one system call (segmentation offload).
 #[derive(Debug, Default)]
 struct Batch {
     datagrams: Vec<u8>,
     /// The length of each but the last.
     stride: usize,
     /// The bytes of the file that each carries.
-    parts: Vec<Part>,
+    chunks: Vec<Chunk>,
 }
 
-pub(crate) struct End {
-    number: u64,
+/// Received bytes that are not written yet.
+struct PendingWrite {
+    /// Their position in the file.
+    offset: u64,
+    /// Their position in the receive buffer.
+    chunk: Chunk,
+}
+
+/// The last progress of a transfer.
+#[derive(Clone, Copy)]
+struct LastProgress {
+    /// A number that changes when the transfer makes progress.
+    mark: u64,
+    at: Duration,
+}
+
+/// One transfer of an endpoint.
+pub(crate) struct Connection {
+    /// The key of this connection in its endpoint.
+    local_id: u64,
     pub(crate) peer: Peer,
     /// The name of the file at the server.
     pub(crate) name: String,
     pub(crate) transfer: Transfer,
     pub(crate) content: Content,
-    /// Whether the peer has answered, so that its address is no forgery.
-    pub(crate) is_confirmed: bool,
+    /// Whether the peer has responded, so that its address is not spoofed (RFC 9000, section 8).
+    pub(crate) is_address_validated: bool,
     /// Whether it has succeeded, and is kept for a peer that has missed the last message.
     pub(crate) is_done: bool,
     /// Whether it has replaced an older transfer of the same file.
     pub(crate) has_taken_over: bool,
-    /// A number that changes when the transfer makes progress, and when it last did.
-    progress: Option<(u64, Duration)>,
+    progress: Option<LastProgress>,
     pub(crate) cipher: Option<Cipher>,
     timers: BTreeMap<Timer, Duration>,
     outbox: Outbox<Transfer>,
     batch: Batch,
-    /// Received bytes that are not written yet: their position in the file, and in the buffer.
-    writes: Vec<(u64, Part)>,
+    writes: Vec<PendingWrite>,
     hasher: blake3::Hasher,
     hashed: u64,
     /// The hash of a source that is being read a second time.
@@ -92,21 +109,21 @@ pub(crate) struct End {
     is_hash_known: bool,
 }
 
-impl End {
+impl Connection {
     pub(crate) fn new(
-        number: u64,
+        local_id: u64,
         peer: Peer,
         name: String,
         transfer: Transfer,
         content: Content,
     ) -> Self {
         Self {
-            number,
+            local_id,
             peer,
             name,
             transfer,
             content,
-            is_confirmed: false,
+            is_address_validated: false,
             is_done: false,
             has_taken_over: false,
             progress: None,
@@ -164,7 +181,9 @@ impl End {
         match effect {
             Effect::Arm(timer, after) => _ = self.timers.insert(timer, now + after),
             Effect::Disarm(timer) => _ = self.timers.remove(&timer),
-            Effect::Persist(Record::Write { to, part }) => self.writes.push((to, part)),
+            Effect::Persist(Record::Write { offset, chunk }) => {
+                self.writes.push(PendingWrite { offset, chunk })
+            }
             Effect::Persist(Record::Progress(progress)) => {
                 self.write(buffer)?;
                 if let Content::Partial(partial) = &mut self.content {
@@ -173,11 +192,17 @@ impl End {
             }
             Effect::Notify(notification) => {
                 self.write(buffer)?;
-                shared.notifications.push((self.number, notification));
+                shared.notifications.push((self.local_id, notification));
             }
-            Effect::Send(_, Packet { id, message: Message::Data { number, least, to, part } }) => {
-                let datagram = self.add_to_batch(part, shared)?;
-                wire::encode_data(id, number, least, to, datagram);
+            Effect::Send(
+                _,
+                Packet {
+                    id,
+                    message: Message::Data { packet_number, least_unacked, offset, chunk },
+                },
+            ) => {
+                let datagram = self.add_to_batch(chunk, shared)?;
+                wire::encode_data(id, packet_number, least_unacked, offset, datagram);
                 self.prepare_cipher(id, shared);
             }
             Effect::Send(_, packet) => {
@@ -190,10 +215,10 @@ impl End {
 
     fn send(&mut self, packet: &Packet, shared: &mut Shared) -> io::Result<()> {
         let mut datagram = wire::encode(packet);
-        if let Message::Document(document::Message::Data { part, .. }) = &packet.message {
+        if let Message::Compat(compat::Message::Data { chunk, .. }) = &packet.message {
             let header = datagram.len();
-            datagram.resize(header + part.length as usize, 0);
-            self.read_in_order(&mut datagram[header..], part.at)?;
+            datagram.resize(header + chunk.length as usize, 0);
+            self.read_in_order(&mut datagram[header..], chunk.start)?;
         }
         self.prepare_cipher(packet.id, shared);
         let datagram = wire::seal(self.cipher.as_mut(), datagram);
@@ -201,8 +226,8 @@ impl End {
         Ok(())
     }
 
-    /// Reads for the document's protocol. It has no hash, so the last part of a file that has
-    /// changed must not leave.
+    /// Reads for the stop-and-wait protocol. It has no hash, so the last chunk of a file that has
+    /// changed must not be sent.
     fn read_in_order(&mut self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         let Content::Source(source) = &self.content else { return Err(changed()) };
         source.check()?;
@@ -218,7 +243,7 @@ impl End {
         Ok(())
     }
 
-    /// The id of a transfer changes when the server names it.
+    /// Derives new keys when the connection id changes, as it does after the handshake.
     fn prepare_cipher(&mut self, id: u64, shared: &Shared) {
         if let Some(key) = &shared.key
             && self.cipher.as_ref().is_none_or(|cipher| cipher.id != id)
@@ -227,39 +252,42 @@ impl End {
         }
     }
 
-    /// Adds room for a part of the file to the datagrams that leave next.
-    fn add_to_batch(&mut self, part: Part, shared: &mut Shared) -> io::Result<&mut [u8]> {
-        let seal = if shared.key.is_some() { SEAL } else { 0 };
-        let length = DATA_HEADER + part.length as usize + seal;
+    /// Adds room for a chunk of the file to the next batch.
+    fn add_to_batch(&mut self, chunk: Chunk, shared: &mut Shared) -> io::Result<&mut [u8]> {
+        let seal = if shared.key.is_some() { SEAL_OVERHEAD } else { 0 };
+        let length = DATA_HEADER + chunk.length as usize + seal;
         let batch = &self.batch;
-        let is_last_short = batch.datagrams.len() < batch.stride * batch.parts.len();
-        if batch.datagrams.len() + length > LENGTH_LIMIT || length > batch.stride || is_last_short {
+        let is_last_short = batch.datagrams.len() < batch.stride * batch.chunks.len();
+        if batch.datagrams.len() + length > MAX_UDP_PAYLOAD
+            || length > batch.stride
+            || is_last_short
+        {
             self.send_batch(shared)?;
             self.batch.stride = length;
         }
         let batch = &mut self.batch;
         let start = batch.datagrams.len();
         batch.datagrams.resize(start + length, 0);
-        batch.parts.push(part);
+        batch.chunks.push(chunk);
         Ok(&mut batch.datagrams[start + if seal > 0 { SEAL_HEADER } else { 0 }..])
     }
 
-    /// Reads the parts of the batch from the file into its datagrams, and sends them.
+    /// Reads the chunks of the batch from the file into its datagrams, and sends them.
     fn send_batch(&mut self, shared: &mut Shared) -> io::Result<()> {
-        if self.batch.parts.is_empty() {
+        if self.batch.chunks.is_empty() {
             return Ok(());
         }
         let mut batch = std::mem::take(&mut self.batch);
         let header = DATA_HEADER + if shared.key.is_some() { SEAL_HEADER } else { 0 };
         let mut datagrams = batch.datagrams.chunks_mut(batch.stride);
         let file = self.content.file()?;
-        for row in batch.parts.chunk_by(|one, next| one.at + one.length == next.at) {
-            let slices = row.iter().zip(&mut datagrams).map(|(part, datagram)| {
-                IoSliceMut::new(&mut datagram[header..][..part.length as usize])
+        for contiguous in batch.chunks.chunk_by(|one, next| one.start + one.length == next.start) {
+            let slices = contiguous.iter().zip(&mut datagrams).map(|(chunk, datagram)| {
+                IoSliceMut::new(&mut datagram[header..][..chunk.length as usize])
             });
             let mut slices = slices.collect::<Vec<_>>();
-            let length = row.iter().map(|part| part.length).sum::<u64>();
-            if read_vectored_at(file, &mut slices, row[0].at)? as u64 != length {
+            let length = contiguous.iter().map(|chunk| chunk.length).sum::<u64>();
+            if read_vectored_at(file, &mut slices, contiguous[0].start)? as u64 != length {
                 return Err(changed());
             }
         }
@@ -268,7 +296,7 @@ impl End {
         }
         shared.socket.send(self.peer, &batch.datagrams, batch.stride);
         batch.datagrams.clear();
-        batch.parts.clear();
+        batch.chunks.clear();
         self.batch = batch;
         Ok(())
     }
@@ -285,14 +313,20 @@ impl End {
         }
         let writes = std::mem::take(&mut self.writes);
         let file = self.content.file()?;
-        let is_next = |one: &(u64, Part), other: &(u64, Part)| one.0 + one.1.length == other.0;
-        let bytes = |part: &Part| &buffer[part.at as usize..][..part.length as usize];
-        for row in writes.chunk_by(is_next) {
-            let slices = row.iter().map(|(_, part)| IoSlice::new(bytes(part))).collect::<Vec<_>>();
-            let length = row.iter().map(|(_, part)| part.length).sum::<u64>();
-            if write_vectored_at(file, &slices, row[0].0)? as u64 != length {
+        let is_next =
+            |one: &PendingWrite, next: &PendingWrite| one.offset + one.chunk.length == next.offset;
+        let bytes = |chunk: &Chunk| &buffer[chunk.start as usize..][..chunk.length as usize];
+        for contiguous in writes.chunk_by(is_next) {
+            let slices = contiguous
+                .iter()
+                .map(|write| IoSlice::new(bytes(&write.chunk)))
+                .collect::<Vec<_>>();
+            let length = contiguous.iter().map(|write| write.chunk.length).sum::<u64>();
+            if write_vectored_at(file, &slices, contiguous[0].offset)? as u64 != length {
                 // Rare: the disk is almost full, and a second write returns the reason.
-                row.iter().try_for_each(|(to, part)| file.write_all_at(bytes(part), *to))?;
+                contiguous
+                    .iter()
+                    .try_for_each(|write| file.write_all_at(bytes(&write.chunk), write.offset))?;
             }
         }
         self.writes = writes;
@@ -345,7 +379,7 @@ impl End {
         let hash = self.hasher.finalize();
         if let Content::Source(source) = &self.content {
             source.check()?;
-            if self.first_hash.is_none() && source.needs_second_reading()? {
+            if self.first_hash.is_none() && source.needs_second_read()? {
                 (self.first_hash, self.hashed) = (Some(hash), 0);
                 self.hasher.reset();
                 return Ok(true);
@@ -364,11 +398,11 @@ impl End {
     pub(crate) fn progress_at(&mut self, now: Duration) -> Duration {
         let mark = self.transfer.view().done.wrapping_add(self.hashed);
         let is_being_stored = matches!(self.content, Content::None);
-        let unchanged = self.progress.filter(|(old, _)| *old == mark && !is_being_stored);
-        self.progress.insert(unchanged.unwrap_or((mark, now))).1
+        let unchanged = self.progress.filter(|last| last.mark == mark && !is_being_stored);
+        self.progress.insert(unchanged.unwrap_or(LastProgress { mark, at: now })).at
     }
 
-    /// Deletes what has arrived.
+    /// Deletes the received bytes.
     pub(crate) fn discard(&mut self) {
         if matches!(self.content, Content::Partial(_))
             && let Content::Partial(partial) = self.replace_content(Content::None)

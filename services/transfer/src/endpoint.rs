@@ -1,5 +1,6 @@
-//! Runs the transfers of one socket in a loop: receive, fire timers, wait. A thread of its own does
-//! this without an async runtime, because a wake-up between threads takes as long as sending 60 kB.
+//! An endpoint: one UDP socket and its connections, run in a loop of receiving, firing timers and
+//! waiting. A dedicated thread does this without an async runtime, because a wake-up between
+//! threads takes as long as sending 60 kB.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,24 +12,24 @@ use std::time::{Duration, Instant};
 use protocol::{Input, NodeId};
 use transfer_protocol::{Message, Packet, Request};
 
-use crate::end::{Content, End, Shared};
+use crate::connection::{Connection, Content, Shared};
 use crate::socket::{Peer, Socket};
 use crate::wire::{self, Cipher, Side};
 
-/// The driver knows peers by their address.
+/// The node id of every peer, because the driver identifies peers by their address.
 pub(crate) const PEER: NodeId = NodeId(0);
-/// Files that are being stored, whose results wait.
-const STORE_LIMIT: usize = 1024;
+/// The maximum number of queued results of storing a file.
+const MAX_STORE_RESULTS: usize = 1024;
 /// The bytes of an unreadable datagram that the log shows.
-const SHOWN_LIMIT: usize = 40;
+const MAX_LOGGED_BYTES: usize = 40;
 
-/// A packet that belongs to no transfer.
+/// A packet that belongs to no connection. It may be an attempt to open one.
 #[derive(Clone)]
-pub(crate) struct Stranger {
+pub(crate) struct Incoming {
     pub(crate) peer: Peer,
     pub(crate) packet: Packet,
-    /// Whether it was sealed, if this endpoint has a key.
-    pub(crate) is_trusted: bool,
+    /// Whether it was sealed with this endpoint's key. Always true without a key.
+    pub(crate) is_authenticated: bool,
 }
 
 /// Interrupts the wait of an endpoint: a socket that is connected to itself. Not a pipe, because
@@ -50,30 +51,33 @@ impl Waker {
     }
 }
 
-type Stored = (u64, Result<(), String>);
+type StoreResult = (u64, Result<(), String>);
 
 pub(crate) struct Endpoint {
     pub(crate) shared: Shared,
-    pub(crate) ends: BTreeMap<u64, End>,
-    pub(crate) strangers: Vec<Stranger>,
+    pub(crate) connections: BTreeMap<u64, Connection>,
+    pub(crate) incoming: Vec<Incoming>,
     /// Datagrams that could not be read: their sender and their first bytes.
     pub(crate) dropped: Vec<(SocketAddr, Vec<u8>)>,
     started: Instant,
     pub(crate) waker: Waker,
-    stored: (mpsc::SyncSender<Stored>, mpsc::Receiver<Stored>),
+    stored_sender: mpsc::SyncSender<StoreResult>,
+    stored_receiver: mpsc::Receiver<StoreResult>,
 }
 
 impl Endpoint {
     pub(crate) fn new(socket: UdpSocket, key: Option<String>, side: Side) -> io::Result<Self> {
         let (socket, notifications) = (Socket::new(socket)?, Vec::new());
+        let (stored_sender, stored_receiver) = mpsc::sync_channel(MAX_STORE_RESULTS);
         Ok(Self {
             shared: Shared { socket, key, side, notifications, block: Vec::new() },
-            ends: BTreeMap::new(),
-            strangers: Vec::new(),
+            connections: BTreeMap::new(),
+            incoming: Vec::new(),
             dropped: Vec::new(),
             started: Instant::now(),
             waker: Waker::new()?,
-            stored: mpsc::sync_channel(STORE_LIMIT),
+            stored_sender,
+            stored_receiver,
         })
     }
 
@@ -82,18 +86,18 @@ impl Endpoint {
         self.started.elapsed()
     }
 
-    /// Does what is due, or waits for at most `patience`. The caller takes the notices, the
-    /// strangers and the dropped datagrams.
-    pub(crate) fn turn(&mut self, patience: Duration) -> io::Result<()> {
+    /// Does the work that is due, or waits for at most `timeout`. The caller must then take the
+    /// notifications, the incoming packets and the dropped datagrams.
+    pub(crate) fn poll(&mut self, timeout: Duration) -> io::Result<()> {
         let is_busy = self.receive()?;
-        while let Ok((number, result)) = self.stored.1.try_recv() {
-            self.request(number, result.map_or_else(Request::Fail, |()| Request::Stored));
+        while let Ok((local_id, result)) = self.stored_receiver.try_recv() {
+            self.request(local_id, result.map_or_else(Request::Fail, |()| Request::Stored));
         }
         let now = self.now();
-        let advance = |end: &mut End| end.advance(now, &mut self.shared);
-        let next = self.ends.values_mut().map(advance).min().unwrap_or(Duration::MAX);
-        if !is_busy && self.shared.notifications.is_empty() && self.strangers.is_empty() {
-            let wait = next.saturating_sub(self.now()).min(patience);
+        let advance = |connection: &mut Connection| connection.advance(now, &mut self.shared);
+        let next = self.connections.values_mut().map(advance).min().unwrap_or(Duration::MAX);
+        if !is_busy && self.shared.notifications.is_empty() && self.incoming.is_empty() {
+            let wait = next.saturating_sub(self.now()).min(timeout);
             if !wait.is_zero() {
                 self.shared.socket.wait_for_input(wait, &self.waker.0)?;
             }
@@ -101,7 +105,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Passes on what has arrived. Returns whether there was anything.
+    /// Passes the received datagrams to their connections. Returns whether there were any.
     fn receive(&mut self) -> io::Result<bool> {
         let count = self.shared.socket.receive()?;
         let now = self.now();
@@ -110,22 +114,23 @@ impl Endpoint {
             for start in (0..buffer.length).step_by(buffer.stride) {
                 let datagram = start..(start + buffer.stride).min(buffer.length);
                 let (peer, datagram) = (buffer.peer, &mut buffer.bytes[datagram]);
-                let Some((packet, is_trusted)) = self.open(datagram, start) else {
-                    let shown = &datagram[..datagram.len().min(SHOWN_LIMIT)];
+                let Some((packet, is_authenticated)) = self.open(datagram, start) else {
+                    let shown = &datagram[..datagram.len().min(MAX_LOGGED_BYTES)];
                     self.dropped.push((peer.address, shown.to_vec()));
                     continue;
                 };
-                match find(&mut self.ends, peer, &packet).filter(|_| is_trusted) {
-                    None => self.strangers.push(Stranger { peer, packet, is_trusted }),
-                    Some(end) => {
-                        end.is_confirmed = end.is_confirmed || !end.transfer.was_opened_by(&packet);
+                match find(&mut self.connections, peer, &packet).filter(|_| is_authenticated) {
+                    None => self.incoming.push(Incoming { peer, packet, is_authenticated }),
+                    Some(connection) => {
+                        connection.is_address_validated = connection.is_address_validated
+                            || !connection.transfer.was_opened_by(&packet);
                         let input = Input::Message(PEER, packet);
-                        end.step(now, input, &buffer.bytes, &mut self.shared);
+                        connection.step(now, input, &buffer.bytes, &mut self.shared);
                     }
                 }
             }
-            for end in self.ends.values_mut() {
-                end.finish_buffer(now, &buffer.bytes, &mut self.shared);
+            for connection in self.connections.values_mut() {
+                connection.finish_buffer(now, &buffer.bytes, &mut self.shared);
             }
         }
         self.shared.socket.received = received;
@@ -139,7 +144,8 @@ impl Endpoint {
             return Some((packet, self.shared.key.is_none()));
         };
         let key = self.shared.key.as_ref()?;
-        let ciphers = self.ends.values_mut().filter_map(|end| end.cipher.as_mut());
+        let ciphers =
+            self.connections.values_mut().filter_map(|connection| connection.cipher.as_mut());
         let content = match ciphers.into_iter().find(|cipher| cipher.id == id) {
             Some(cipher) => cipher.open(datagram),
             None => Cipher::new(key, id, self.shared.side).open(datagram),
@@ -148,55 +154,61 @@ impl Endpoint {
     }
 
     /// Adds a transfer and starts it.
-    pub(crate) fn start(&mut self, number: u64, end: End) {
+    pub(crate) fn start(&mut self, local_id: u64, connection: Connection) {
         let now = self.now();
-        let end = self.ends.entry(number).insert_entry(end).into_mut();
-        end.step(now, Input::Start, &[], &mut self.shared);
+        let connection = self.connections.entry(local_id).insert_entry(connection).into_mut();
+        connection.step(now, Input::Start, &[], &mut self.shared);
     }
 
     /// Passes a request to a transfer, if it still exists.
-    pub(crate) fn request(&mut self, number: u64, request: Request) {
+    pub(crate) fn request(&mut self, local_id: u64, request: Request) {
         let now = self.now();
-        if let Some(end) = self.ends.get_mut(&number) {
-            end.step(now, Input::Request(request), &[], &mut self.shared);
+        if let Some(connection) = self.connections.get_mut(&local_id) {
+            connection.step(now, Input::Request(request), &[], &mut self.shared);
         }
     }
 
-    /// Answers a packet that belongs to no transfer.
-    pub(crate) fn answer(&mut self, stranger: &Stranger, message: Message) {
-        let packet = Packet { id: stranger.packet.id, message };
-        let key = self.shared.key.as_ref().filter(|_| stranger.is_trusted);
+    /// Responds to a packet that belongs to no connection.
+    pub(crate) fn respond(&mut self, incoming: &Incoming, message: Message) {
+        let packet = Packet { id: incoming.packet.id, message };
+        let key = self.shared.key.as_ref().filter(|_| incoming.is_authenticated);
         let mut cipher = key.map(|key| Cipher::new(key, packet.id, self.shared.side));
         let datagram = wire::seal(cipher.as_mut(), wire::encode(&packet));
-        self.shared.socket.send(stranger.peer, &datagram, datagram.len());
+        self.shared.socket.send(incoming.peer, &datagram, datagram.len());
     }
 
-    /// Gives a file its name, which takes as long as the disk needs. Then the transfer receives the
-    /// result.
-    pub(crate) fn store(&mut self, number: u64) {
-        let Some(end) = self.ends.get_mut(&number) else { return };
-        if matches!(end.content, Content::List(..)) {
-            return self.request(number, Request::Stored);
+    /// Syncs and renames a received file in another thread, and then passes the result to its
+    /// transfer.
+    pub(crate) fn store(&mut self, local_id: u64) {
+        let Some(connection) = self.connections.get_mut(&local_id) else { return };
+        if matches!(connection.content, Content::List(..)) {
+            return self.request(local_id, Request::Stored);
         }
-        let Content::Partial(partial) = std::mem::replace(&mut end.content, Content::None) else {
+        let Content::Partial(partial) = std::mem::replace(&mut connection.content, Content::None)
+        else {
             return;
         };
-        let (sender, waker) = (self.stored.0.clone(), self.waker.clone());
+        let (sender, waker) = (self.stored_sender.clone(), self.waker.clone());
         thread::spawn(move || {
             let stored = partial.store().map_err(|error| error.to_string());
             // Fails only when the endpoint has gone.
-            let _ = sender.send((number, stored));
+            let _ = sender.send((local_id, stored));
             waker.wake();
         });
     }
 }
 
-fn find<'a>(ends: &'a mut BTreeMap<u64, End>, peer: Peer, packet: &Packet) -> Option<&'a mut End> {
-    let is_it =
-        |end: &End| end.peer.address == peer.address && end.transfer.is_addressed_by(packet);
-    let number = match ends.get(&packet.id).is_some_and(is_it) {
-        true => packet.id,
-        false => *ends.iter().find(|(_, end)| is_it(end))?.0,
+fn find<'a>(
+    connections: &'a mut BTreeMap<u64, Connection>,
+    peer: Peer,
+    packet: &Packet,
+) -> Option<&'a mut Connection> {
+    let is_match = |connection: &Connection| {
+        connection.peer.address == peer.address && connection.transfer.is_addressed_by(packet)
     };
-    ends.get_mut(&number)
+    let local_id = match connections.get(&packet.id).is_some_and(is_match) {
+        true => packet.id,
+        false => *connections.iter().find(|(_, connection)| is_match(connection))?.0,
+    };
+    connections.get_mut(&local_id)
 }

@@ -1,4 +1,4 @@
-//! A directory of files that have arrived, and the names that lead into it.
+//! The directory of received files, and the validation of file names.
 //!
 //! A name is a relative path with `/` between its parts. It cannot lead out of the directory: it
 //! has no `..`, and links are never followed. An error omits the name, which its caller adds.
@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use transfer_protocol::Attributes;
 
 /// The longest part of a name that Linux file systems take, in bytes.
-const PART_LIMIT: usize = 255;
-/// A greeting with a name of so many bytes still passes every usual path.
-const NAME_LIMIT: usize = 900;
-/// Begins the names of files that are still arriving. No transfer may use it.
+const MAX_COMPONENT_BYTES: usize = 255;
+/// A `ClientHello` with a name of this many bytes still fits every usual path MTU.
+const MAX_NAME_BYTES: usize = 900;
+/// The prefix of the names of partial files. No transfer may use it.
 pub(crate) const PARTIAL: &str = ".ensemble-partial-";
 
 /// Whether a transfer has made a file of this name. A user's file may begin in the same way.
@@ -27,9 +27,9 @@ fn is_partial(name: &str) -> bool {
     digits.is_some_and(|digits| digits.chars().all(|digit| digit.is_ascii_hexdigit()))
 }
 
-/// A directory, and the names in it.
+/// The directory below which all names are resolved.
 #[derive(Clone, Debug)]
-pub(crate) struct Folder(pub(crate) PathBuf);
+pub(crate) struct RootDirectory(pub(crate) PathBuf);
 
 /// The kind of an [`Entry`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,13 +50,13 @@ pub struct Entry {
     pub name: String,
     /// Its kind.
     pub kind: Kind,
-    /// Its bytes, if it is a file.
+    /// Its size in bytes, if it is a file.
     pub size: u64,
     /// Its modification time, in seconds since 1970.
     pub modified: i64,
 }
 
-impl Folder {
+impl RootDirectory {
     /// Opens a directory, and creates it if it is missing.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         fs::create_dir_all(path)?;
@@ -83,7 +83,7 @@ impl Folder {
         Ok((path, found))
     }
 
-    /// Bytes that can be written.
+    /// Returns the free space of the file system, in bytes.
     pub(crate) fn free(&self) -> io::Result<u64> {
         free_space(&self.0)
     }
@@ -91,12 +91,12 @@ impl Folder {
 
 /// Opens a regular file. A link would lead elsewhere, and a pipe would block.
 pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
-    let refusal = || io::Error::other("not a regular file");
+    let not_regular = || io::Error::other("not a regular file");
     if !path.symlink_metadata()?.is_file() {
-        return Err(refusal());
+        return Err(not_regular());
     }
     let file = refuse_links(OpenOptions::new().read(true)).open(path)?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(refusal()) }
+    if file.metadata()?.is_file() { Ok(file) } else { Err(not_regular()) }
 }
 
 /// The entries of a directory, by name, without files that are still arriving.
@@ -159,7 +159,7 @@ pub(crate) fn make_directory(path: &Path, attributes: Attributes) -> io::Result<
     set_attributes(&open_directory(path)?, mode | 0o700, Some(attributes.modified_ns))
 }
 
-/// Rejects names that lead out of the directory, or that no terminal shows.
+/// Rejects names that lead out of the directory or contain control characters.
 pub(crate) fn check_name(name: &str) -> Result<(), &'static str> {
     let check_part = |part: &str| {
         // Windows drops dots and spaces at the end, and reads `C:` as a drive.
@@ -167,7 +167,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), &'static str> {
             && matches!(Path::new(part).components().next(), Some(Component::Normal(_)));
         Err(match part {
             _ if !is_plain => "a name is a relative path without `.`, `..` or empty parts",
-            _ if part.len() > PART_LIMIT => "a part of a name has at most 255 bytes",
+            _ if part.len() > MAX_COMPONENT_BYTES => "a part of a name has at most 255 bytes",
             _ if part.contains('\\') => "a name has no backslash",
             _ if part.contains(char::is_control) => "a name has no control characters",
             _ if part.to_lowercase().starts_with(PARTIAL) => {
@@ -178,7 +178,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), &'static str> {
     };
     match name {
         "" => Err("a file needs a name"),
-        _ if name.len() > NAME_LIMIT => Err("a name has at most 900 bytes"),
+        _ if name.len() > MAX_NAME_BYTES => Err("a name has at most 900 bytes"),
         _ => name.split('/').try_for_each(check_part),
     }
 }
@@ -202,10 +202,10 @@ mod tests {
     #[test]
     fn links_are_not_followed() {
         let directory = tempfile::tempdir().expect("a directory");
-        let folder = Folder::open(directory.path()).expect("opened");
+        let root = RootDirectory::open(directory.path()).expect("opened");
         std::os::unix::fs::symlink("/etc", directory.path().join("etc")).expect("a link");
         std::os::unix::fs::symlink("/etc/passwd", directory.path().join("file")).expect("a link");
-        assert!(folder.find("etc/passwd").is_err() && folder.find("etc/new/new").is_err());
+        assert!(root.find("etc/passwd").is_err() && root.find("etc/new/new").is_err());
         assert!(open_regular(&directory.path().join("file")).is_err());
         let kinds = list(directory.path()).expect("readable").into_iter().map(|entry| entry.kind);
         assert_eq!(kinds.collect::<Vec<_>>(), [Kind::Other; 2]);

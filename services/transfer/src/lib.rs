@@ -1,22 +1,22 @@
-//! Sends files over UDP, as fast as the line, and continues them after an interruption.
+//! Sends files over UDP at the speed of the link, and resumes them after an interruption.
 //!
 //! | file | what it contains |
 //! |---|---|
 //! | `protocol/` | the algorithm, without any I/O: stop and wait, the window, loss detection, BBR |
-//! | `endpoint.rs`, `end.rs`, `socket.rs` | run it: one thread, one socket, many transfers |
+//! | `endpoint.rs`, `connection.rs`, `socket.rs` | the driver: one thread and one socket |
 //! | `wire.rs` | datagrams, and their encryption |
 //! | `files.rs` | a directory, and names that cannot lead out of it |
 //! | `source.rs`, `partial.rs` | a file that is sent, and one that is still arriving |
 //! | `server.rs`, `role.rs` | the process `transfer-server`, its limits and settings |
 //! | `client.rs`, `addresses.rs`, `commands.rs` | `ensemble transfer …` |
 //! | `checks.rs`, `panel/` | its guarantees and its page in the console |
-//! | `workload.rs` | what `ensemble test transfer` does, and the rules that it can break |
+//! | `workload.rs` | the workload of `ensemble test transfer`, and its injected bugs |
 
 mod addresses;
 mod checks;
 pub mod client;
 mod commands;
-mod end;
+mod connection;
 mod endpoint;
 mod files;
 mod partial;

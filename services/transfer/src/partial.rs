@@ -1,8 +1,8 @@
-//! A file that is arriving. It has a hidden name until it is whole and on disk.
+//! A file that is being received. It has a hidden name until it is complete and durable.
 //!
-//! The hidden file is created with the first byte, so a greeting alone leaves nothing. Its progress
-//! and the time of its source follow its last byte, for `--resume`. Its transfer holds a lock on
-//! it, so that no other transfer writes to it or deletes it.
+//! The hidden file is created with the first byte, so a handshake alone leaves nothing. A trailer
+//! after its last byte has the progress and the modification time of the source, for `--resume`.
+//! Its transfer holds a lock on it, so that no other transfer writes to it or deletes it.
 
 use std::cmp::Reverse;
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
@@ -16,7 +16,7 @@ use chassis::platform::{
 };
 use transfer_protocol::Attributes;
 
-use crate::files::{Folder, PARTIAL, make_directory, open_regular, set_attributes};
+use crate::files::{PARTIAL, RootDirectory, make_directory, open_regular, set_attributes};
 
 /// Ends the hidden name of a file that cannot be resumed.
 const TEMPORARY: &str = ".tmp";
@@ -24,7 +24,7 @@ const TEMPORARY: &str = ".tmp";
 const DIGITS: usize = 32;
 /// The bytes after the end of the file: the progress, and the modification time of the source.
 const TRAILER: u64 = 16;
-/// An interrupted transfer can be resumed for so long.
+/// An interrupted transfer can be resumed for this long.
 const RESUME_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 const DIFFERENT: &str = "a different file of this name is already here; --force replaces it";
 
@@ -42,10 +42,10 @@ pub(crate) enum Overwrite {
 /// The file that a transfer creates.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    pub(crate) folder: Folder,
+    pub(crate) root: RootDirectory,
     pub(crate) name: String,
     pub(crate) size: u64,
-    /// `None` in the document's protocol, which has no attributes and cannot resume.
+    /// `None` in the stop-and-wait protocol, which has no attributes and cannot resume.
     pub(crate) attributes: Option<Attributes>,
     pub(crate) overwrite: Overwrite,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Partial {
     hidden: Option<HiddenFile>,
 }
 
-/// It is deleted when it is dropped, unless it is kept.
+/// A partial file on disk. It is deleted when it is dropped, unless it is kept.
 #[derive(Debug)]
 struct HiddenFile {
     file: File,
@@ -77,7 +77,7 @@ impl Drop for HiddenFile {
 impl Target {
     /// Returns the path, and what is there now if the transfer may go on in spite of it.
     fn check(&self) -> io::Result<(PathBuf, Option<Metadata>)> {
-        let (path, found) = self.folder.find(&self.name)?;
+        let (path, found) = self.root.find(&self.name)?;
         let Some(old) = &found else { return Ok((path, None)) };
         let is_directory = self.attributes.is_some_and(|attributes| attributes.is_directory);
         Err(io::Error::other(match self.overwrite {
@@ -106,7 +106,7 @@ impl Target {
 
     fn resumable_path(&self) -> PathBuf {
         let digits = blake3::hash(self.name.as_bytes()).to_hex();
-        self.folder.0.join(format!("{PARTIAL}{}", &digits[..DIGITS]))
+        self.root.0.join(format!("{PARTIAL}{}", &digits[..DIGITS]))
     }
 
     /// Creates the hidden file. It is private, unless the result will be what the umask allows.
@@ -120,8 +120,8 @@ impl Target {
                 return Ok(HiddenFile { file, path, is_resumable: true, is_kept: false });
             }
         }
-        // Another transfer of this name is running, or this is the document's protocol.
-        let path = self.folder.0.join(format!("{PARTIAL}{}{TEMPORARY}", chassis::secret()));
+        // Another transfer of this name is running, or this is the stop-and-wait protocol.
+        let path = self.root.0.join(format!("{PARTIAL}{}{TEMPORARY}", chassis::secret()));
         let mode = self.mode(self.check()?.1.as_ref()).map_or(0o666, |_| 0o600);
         let file = lock(options().create_new(true).mode(mode).open(&path)?, &path);
         let file = file.ok_or_else(|| io::Error::other("its temporary file was deleted"))?;
@@ -161,7 +161,7 @@ impl Partial {
         self.hidden.as_ref().is_some_and(|hidden| hidden.is_kept)
     }
 
-    /// Remembers that every byte before `progress` is written.
+    /// Records that every byte before `progress` is written.
     pub(crate) fn save_progress(&mut self, progress: u64) -> io::Result<()> {
         let (Some(hidden), Some(attributes)) = (&mut self.hidden, self.target.attributes) else {
             return Ok(());
@@ -252,9 +252,9 @@ pub(crate) struct ResumeLimit {
 
 /// Deletes the hidden files that no transfer uses, except the newest that can be resumed within the
 /// limit. Returns the bytes of those.
-pub(crate) fn trim(folder: &Folder, limit: ResumeLimit) -> io::Result<u64> {
+pub(crate) fn trim(root: &RootDirectory, limit: ResumeLimit) -> io::Result<u64> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(&folder.0)?.flatten() {
+    for entry in fs::read_dir(&root.0)?.flatten() {
         let name = entry.file_name();
         let Some(rest) = name.to_str().and_then(|name| name.strip_prefix(PARTIAL)) else {
             continue;
@@ -287,12 +287,12 @@ mod tests {
 
     fn partial(directory: &Path, name: &str, modified_ns: i64) -> Partial {
         let attributes = Some(Attributes { is_directory: false, mode: 0o4750, modified_ns });
-        let (folder, name) = (Folder(directory.to_owned()), name.to_owned());
+        let (root, name) = (RootDirectory(directory.to_owned()), name.to_owned());
         let overwrite = Overwrite::Regular;
-        Partial::new(Target { folder, name, size: 10, attributes, overwrite }).expect("valid")
+        Partial::new(Target { root, name, size: 10, attributes, overwrite }).expect("valid")
     }
 
-    /// A transfer that has written all bytes, and remembers seven.
+    /// A transfer that has written all bytes, and recorded a progress of seven.
     fn written(directory: &Path, name: &str, content: &[u8; 10]) -> Partial {
         let mut partial = partial(directory, name, 1);
         partial.file().expect("created").write_all_at(content, 0).expect("written");
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn trim_keeps_the_limits_and_deletes_only_abandoned_hidden_files() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (directory, folder) = (directory.path(), Folder(directory.path().to_owned()));
+        let (directory, root) = (directory.path(), RootDirectory(directory.path().to_owned()));
         let _running = written(directory, "running", b"0123456789");
         for name in [".transfer-notes", ".ensemble-partial-notes", "a"] {
             fs::write(directory.join(name), "a user's").expect("written");
@@ -334,11 +334,11 @@ mod tests {
         for name in ["b", "c", "d"] {
             written(directory, name, b"0123456789");
         }
-        let bytes = trim(&folder, ResumeLimit { files: 2, bytes: u64::MAX }).expect("trimmed");
+        let bytes = trim(&root, ResumeLimit { files: 2, bytes: u64::MAX }).expect("trimmed");
         assert_eq!(count(directory), 4 + 2);
-        trim(&folder, ResumeLimit { files: 2, bytes: bytes - 1 }).expect("trimmed");
+        trim(&root, ResumeLimit { files: 2, bytes: bytes - 1 }).expect("trimmed");
         assert_eq!(count(directory), 4 + 1);
-        trim(&folder, ResumeLimit { files: 0, bytes: 0 }).expect("trimmed");
+        trim(&root, ResumeLimit { files: 0, bytes: 0 }).expect("trimmed");
         assert_eq!(count(directory), 4);
     }
 }

@@ -9,8 +9,8 @@ use chassis::{Chassis, Environment, Role, Services, Settings as _};
 use crate::partial::ResumeLimit;
 use crate::server::{COUNTERS, Limits, Server};
 
-/// A key that can be guessed protects nothing.
-const KEY_LENGTH: usize = 16;
+/// The minimum length of a key, so that it cannot be guessed.
+const MIN_KEY_LENGTH: usize = 16;
 
 chassis::settings! {
     /// The settings of a transfer server.
@@ -21,23 +21,23 @@ chassis::settings! {
         side_address: String = "127.0.0.1:50131",
         /// Its name in the console.
         id: String = "1",
-        /// The folder of the files. It is created if it is missing.
+        /// The directory of the files. It is created if it is missing.
         directory: String = "transfer-files",
-        /// The same secret text at every client, of 16 characters at least. It encrypts and
-        /// authenticates all transfers. Without it anyone on the way can read them, only private
-        /// addresses are served, and old clients work.
+        /// The pre-shared key, of at least 16 characters. It encrypts and authenticates all
+        /// transfers. Without it anyone on the path can read them, only private addresses are
+        /// served, and legacy clients work.
         key: Option<String> = "",
-        /// The most transfers at once.
+        /// The maximum number of concurrent transfers.
         sessions: usize = "64",
         /// The largest file that a client may send, in MiB.
         size_mib: u64 = "65536",
         /// The highest rate of each transfer, in KiB per second.
         rate_kib: Option<u64> = "",
-        /// Room on the disk that stays free, in MiB.
+        /// Disk space that stays free, in MiB.
         reserve_mib: u64 = "256",
-        /// The most interrupted transfers that are kept for `--resume`, for a day.
+        /// The maximum number of interrupted transfers that are kept for `--resume`, for a day.
         resume_files: usize = "64",
-        /// The most that they take on the disk together, in MiB.
+        /// Their maximum total size on disk, in MiB.
         resume_mib: u64 = "16384",
     }
 }
@@ -72,8 +72,8 @@ fn address(environment: &Environment) -> anyhow::Result<std::net::SocketAddr> {
 pub(crate) fn check_key(key: &str) -> anyhow::Result<()> {
     let length = key.chars().count();
     ensure!(
-        KEY_LENGTH <= length,
-        "TRANSFER_KEY: {length} characters; at least {KEY_LENGTH}, such as `openssl rand -hex 16`"
+        MIN_KEY_LENGTH <= length,
+        "TRANSFER_KEY: {length} characters; at least {MIN_KEY_LENGTH}, such as `openssl rand -hex 16`"
     );
     Ok(())
 }
@@ -97,8 +97,8 @@ async fn serve(chassis: Chassis) -> anyhow::Result<()> {
             bytes: settings.resume_mib.saturating_mul(1 << 20),
         },
     };
-    let folder = Path::new(&settings.directory);
-    let server = Server::new(socket, key, folder, limits, chassis.events.clone())?;
+    let directory = Path::new(&settings.directory);
+    let server = Server::new(socket, key, directory, limits, chassis.events.clone())?;
     let (handle, mut shutdown) = (server.handle(), chassis.shutdown.clone());
     view_metrics(&chassis.telemetry.meter(), &[], &COUNTERS)(handle.clone());
     let view = handle.clone();

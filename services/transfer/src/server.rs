@@ -1,4 +1,4 @@
-//! The server: decides who may send and receive what, and shows what it does.
+//! The server: runs the endpoint, enforces the limits, and publishes its view.
 
 mod admission;
 
@@ -17,19 +17,19 @@ use serde::Serialize;
 use transfer_protocol::{self as protocol, Notification, Request};
 
 use self::admission::Listing;
-use crate::end::{Content, End};
+use crate::connection::{Connection, Content};
 use crate::endpoint::{Endpoint, Waker};
-use crate::files::Folder;
+use crate::files::RootDirectory;
 use crate::partial::{ResumeLimit, trim};
 use crate::wire::{self, Side};
 
 /// How often observers see progress, and the disk is checked.
 const VIEW_INTERVAL: Duration = Duration::from_millis(50);
-/// Finished transfers that observers see.
-const RECENT_LIMIT: usize = 5;
-/// The most warnings per second, so that a flood of datagrams does not fill the log.
-const WARNING_LIMIT: u32 = 10;
-/// The pause between two searches for partial files: after an interruption, and otherwise.
+/// The number of finished transfers in the view.
+const MAX_RECENT: usize = 5;
+/// The maximum of warnings per second, so that a flood of datagrams does not fill the log.
+const MAX_WARNINGS_PER_SECOND: u32 = 10;
+/// The time until partial files are next trimmed: after an interruption, and otherwise.
 const TRIM_SOON: Duration = Duration::from_millis(500);
 const TRIM_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// Transfers write fewer bytes between two checks of the disk.
@@ -40,8 +40,8 @@ pub(crate) const COUNTERS: [Metric<Handle>; 5] = [
     ("ensemble.transfer.stored", "Files that were stored", |it| it.view().stored),
     ("ensemble.transfer.sent", "Files that were sent", |it| it.view().sent),
     ("ensemble.transfer.failed", "Transfers that failed", |it| it.view().failed),
-    ("ensemble.transfer.refused", "Requests that were refused", |it| it.view().refused),
-    ("ensemble.transfer.dropped", "Datagrams that made no sense", |it| it.view().dropped),
+    ("ensemble.transfer.rejected", "Requests that were rejected", |it| it.view().rejected),
+    ("ensemble.transfer.dropped", "Invalid datagrams", |it| it.view().dropped),
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ pub(crate) struct Limits {
 pub(crate) struct View {
     /// The UDP port.
     pub(crate) port: u16,
-    /// The most transfers at once.
+    /// The maximum number of concurrent transfers.
     limit: usize,
     /// Transfers since the start.
     started: u64,
@@ -70,10 +70,10 @@ pub(crate) struct View {
     sent: u64,
     failed: u64,
     /// Requests that started no transfer.
-    refused: u64,
+    rejected: u64,
     /// Datagrams that were malformed, had another key, or belonged to no transfer.
     dropped: u64,
-    /// Those that go on, and the last ones that have ended.
+    /// The running transfers, and the last ones that have ended.
     transfers: Vec<TransferView>,
     recent: VecDeque<TransferView>,
 }
@@ -84,14 +84,14 @@ struct TransferView {
     name: String,
     peer: String,
     /// Whether the server receives the file.
-    arrives: bool,
+    is_upload: bool,
     /// `running`, `done`, or why it failed.
     state: String,
     #[serde(flatten)]
     progress: protocol::View,
 }
 
-/// Shows and stops a server that runs in another thread.
+/// Observes and stops a server that runs in another thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     view: Arc<Mutex<View>>,
@@ -101,7 +101,7 @@ pub(crate) struct Handle {
 
 impl Handle {
     pub(crate) fn view(&self) -> View {
-        self.view.lock().expect("no holder panics").clone()
+        self.view.lock().expect("not poisoned").clone()
     }
 
     /// Ends all transfers at once. Their clients continue them when the server is back.
@@ -113,14 +113,17 @@ impl Handle {
 
 pub(crate) struct Server {
     endpoint: Endpoint,
-    folder: Folder,
+    root: RootDirectory,
     limits: Limits,
     events: Events,
     view: View,
-    shown_at: Duration,
-    unknown: (u64, Duration),
+    published_at: Duration,
+    /// The connection id and time of the last stateless reset.
+    last_reset_id: u64,
+    last_reset_at: Duration,
     /// The second in which warnings were last logged, and their number.
-    warnings: (u64, u32),
+    warning_second: u64,
+    warning_count: u32,
     /// The bytes that are kept for `--resume`, and when to trim them next.
     kept_bytes: u64,
     trim_at: Duration,
@@ -132,13 +135,13 @@ impl Server {
     pub(crate) fn new(
         socket: UdpSocket,
         key: Option<String>,
-        folder: &Path,
+        directory: &Path,
         limits: Limits,
         events: Events,
     ) -> anyhow::Result<Self> {
         let port = socket.local_addr()?.port();
-        let path = folder.display();
-        let folder = Folder::open(folder)
+        let path = directory.display();
+        let root = RootDirectory::open(directory)
             .with_context(|| format!("{path}: cannot keep files here; set TRANSFER_DIRECTORY"))?;
         let endpoint = Endpoint::new(socket, key, Side::Server)?;
         let view = View { port, limit: limits.sessions, ..View::default() };
@@ -149,13 +152,15 @@ impl Server {
         };
         Ok(Self {
             endpoint,
-            folder,
+            root,
             limits,
             events,
             view,
-            shown_at: Duration::ZERO,
-            unknown: (0, Duration::ZERO),
-            warnings: (0, 0),
+            published_at: Duration::ZERO,
+            last_reset_id: 0,
+            last_reset_at: Duration::ZERO,
+            warning_second: 0,
+            warning_count: 0,
             kept_bytes: 0,
             trim_at: Duration::ZERO,
             listing: None,
@@ -169,29 +174,30 @@ impl Server {
 
     /// Serves until it is stopped.
     pub(crate) fn run(mut self) -> anyhow::Result<()> {
-        let mut is_shown = false;
+        let mut is_published = false;
         while !self.handle.is_stopped.load(Ordering::Relaxed) {
-            let is_idle = is_shown && self.endpoint.ends.is_empty();
-            let patience = if is_idle { TRIM_SOON } else { VIEW_INTERVAL };
-            self.endpoint.turn(patience).context("using the UDP socket")?;
-            for (number, notification) in std::mem::take(&mut self.endpoint.shared.notifications) {
-                self.handle_notice(number, notification);
+            let is_idle = is_published && self.endpoint.connections.is_empty();
+            let timeout = if is_idle { TRIM_SOON } else { VIEW_INTERVAL };
+            self.endpoint.poll(timeout).context("using the UDP socket")?;
+            for (local_id, notification) in std::mem::take(&mut self.endpoint.shared.notifications)
+            {
+                self.on_notification(local_id, notification);
             }
             for (peer, start) in std::mem::take(&mut self.endpoint.dropped) {
                 let reason = match wire::sealed_id(&start) {
-                    Some(_) => "it is repeated, or sealed with another TRANSFER_KEY".to_owned(),
+                    Some(_) => "it is replayed, or sealed with another TRANSFER_KEY".to_owned(),
                     None => format!("`{}` is not like `s | 0 | NAME | SIZE`", shown(&start)),
                 };
                 self.count_dropped(peer, &reason);
             }
-            for stranger in std::mem::take(&mut self.endpoint.strangers) {
-                self.admit(stranger);
+            for incoming in std::mem::take(&mut self.endpoint.incoming) {
+                self.admit(incoming);
             }
             self.admit_listing();
-            is_shown = self.shown_at + VIEW_INTERVAL <= self.endpoint.now();
-            if is_shown {
-                self.guard_disk();
-                self.show();
+            is_published = self.published_at + VIEW_INTERVAL <= self.endpoint.now();
+            if is_published {
+                self.enforce_disk_limits();
+                self.update_view();
             }
         }
         Ok(())
@@ -204,9 +210,9 @@ impl Server {
 
     fn warn(&mut self, warning: &str) {
         let second = self.endpoint.now().as_secs();
-        let count = if self.warnings.0 == second { self.warnings.1 } else { 0 };
-        if count < WARNING_LIMIT {
-            self.warnings = (second, count + 1);
+        let count = if self.warning_second == second { self.warning_count } else { 0 };
+        if count < MAX_WARNINGS_PER_SECOND {
+            (self.warning_second, self.warning_count) = (second, count + 1);
             self.events.tell(warning);
         }
     }
@@ -220,67 +226,73 @@ impl Server {
         }
     }
 
-    /// Limits what is kept for `--resume`, and keeps the reserve of the disk. Nothing is promised
-    /// to a transfer in advance, or one client could claim the whole disk without sending a byte.
-    fn guard_disk(&mut self) {
+    /// Limits the files that are kept for `--resume`, and keeps the disk reserve free. No space is
+    /// reserved for a transfer in advance, or one client could claim the whole disk without sending
+    /// a byte.
+    fn enforce_disk_limits(&mut self) {
         if self.trim_at <= self.endpoint.now() {
             self.trim(self.limits.resume);
         }
-        let missing = |(number, end): (&u64, &End)| {
-            let is_arriving = end.is_confirmed && matches!(end.content, Content::Partial(_));
-            let view = is_arriving.then(|| end.transfer.view())?;
-            Some((view.size - view.done, *number))
+        let missing = |(local_id, connection): (&u64, &Connection)| {
+            let is_arriving = connection.is_address_validated
+                && matches!(connection.content, Content::Partial(_));
+            let view = is_arriving.then(|| connection.transfer.view())?;
+            Some((view.size - view.done, *local_id))
         };
-        let Some((most @ 1.., number)) = self.endpoint.ends.iter().filter_map(missing).max() else {
+        let Some((max_missing @ 1.., local_id)) =
+            self.endpoint.connections.iter().filter_map(missing).max()
+        else {
             return;
         };
-        let Ok(free) = self.folder.free() else { return };
-        if self.kept_bytes > 0 && free < self.limits.reserve.saturating_add(most.min(WRITE_AHEAD)) {
+        let Ok(free) = self.root.free() else { return };
+        if self.kept_bytes > 0
+            && free < self.limits.reserve.saturating_add(max_missing.min(WRITE_AHEAD))
+        {
             self.trim(ResumeLimit { files: 0, bytes: 0 });
         } else if free < self.limits.reserve {
             let reason = "the disk of the server is full, except for TRANSFER_RESERVE_MIB";
-            self.endpoint.request(number, Request::Fail(reason.to_owned()));
+            self.endpoint.request(local_id, Request::Fail(reason.to_owned()));
         }
     }
 
     fn trim(&mut self, limit: ResumeLimit) {
         self.trim_at = self.endpoint.now() + TRIM_INTERVAL;
-        self.kept_bytes = trim(&self.folder, limit).unwrap_or_else(|error| {
+        self.kept_bytes = trim(&self.root, limit).unwrap_or_else(|error| {
             self.warn(&format!("cannot delete the files of interrupted transfers: {error}"));
             0
         });
     }
 
-    /// Forgets a transfer. It has failed unless it is done.
-    fn remove(&mut self, number: u64) {
-        let Some(end) = self.endpoint.ends.remove(&number) else { return };
-        self.view.failed += u64::from(!end.is_done);
-        let is_kept = matches!(&end.content, Content::Partial(partial) if partial.is_kept());
+    /// Removes a transfer. It counts as failed unless it is done.
+    fn remove(&mut self, local_id: u64) {
+        let Some(connection) = self.endpoint.connections.remove(&local_id) else { return };
+        self.view.failed += u64::from(!connection.is_done);
+        let is_kept = matches!(&connection.content, Content::Partial(partial) if partial.is_kept());
         if is_kept || self.kept_bytes > 0 {
             self.trim_at = self.trim_at.min(self.endpoint.now() + TRIM_SOON);
         }
     }
 
-    fn handle_notice(&mut self, number: u64, notification: Notification) {
-        let Some(end) = self.endpoint.ends.get_mut(&number) else { return };
+    fn on_notification(&mut self, local_id: u64, notification: Notification) {
+        let Some(connection) = self.endpoint.connections.get_mut(&local_id) else { return };
         let failure = match notification {
-            Notification::Store => return self.endpoint.store(number),
-            Notification::Closed => return self.remove(number),
-            Notification::Discard => return end.discard(),
+            Notification::Store => return self.endpoint.store(local_id),
+            Notification::Closed => return self.remove(local_id),
+            Notification::Discard => return connection.discard(),
             Notification::Found(_) | Notification::ChangePort => return,
             Notification::Done => {
-                end.is_done = true;
+                connection.is_done = true;
                 None
             }
             Notification::Failed(reason) => Some(shown(reason.as_bytes())),
         };
-        let end = &self.endpoint.ends[&number];
-        let is_list = matches!(end.content, Content::List(..));
+        let connection = &self.endpoint.connections[&local_id];
+        let is_list = matches!(connection.content, Content::List(..));
         let state = failure.clone().unwrap_or_else(|| "done".to_owned());
-        let view = TransferView { state, ..self.transfer_view(number, end) };
+        let view = TransferView { state, ..self.transfer_view(local_id, connection) };
         let (name, peer) = (&view.name, &view.peer);
         match failure {
-            None if view.arrives => {
+            None if view.is_upload => {
                 self.view.stored += 1;
                 self.events.tell(&format!("stored {name} from {peer}"));
             }
@@ -290,39 +302,42 @@ impl Server {
             }
             Some(reason) => {
                 self.warn(&format!("failed {name} with {peer}: {reason}"));
-                self.remove(number);
+                self.remove(local_id);
             }
         }
         if !is_list {
             self.view.recent.push_front(view);
-            self.view.recent.truncate(RECENT_LIMIT);
+            self.view.recent.truncate(MAX_RECENT);
         }
         self.publish();
     }
 
-    fn show(&mut self) {
-        self.shown_at = self.endpoint.now();
-        for end in self.endpoint.ends.values_mut() {
-            end.progress_at(self.shown_at);
+    fn update_view(&mut self) {
+        self.published_at = self.endpoint.now();
+        for connection in self.endpoint.connections.values_mut() {
+            connection.progress_at(self.published_at);
         }
         self.publish();
     }
 
     fn publish(&mut self) {
-        let ends = self.endpoint.ends.iter().filter(|(_, end)| !end.is_done);
-        self.view.transfers = ends.map(|(number, end)| self.transfer_view(*number, end)).collect();
-        self.view.clone_into(&mut self.handle.view.lock().expect("no holder panics"));
+        let connections =
+            self.endpoint.connections.iter().filter(|(_, connection)| !connection.is_done);
+        self.view.transfers = connections
+            .map(|(local_id, connection)| self.transfer_view(*local_id, connection))
+            .collect();
+        self.view.clone_into(&mut self.handle.view.lock().expect("not poisoned"));
     }
 
-    fn transfer_view(&self, number: u64, end: &End) -> TransferView {
+    fn transfer_view(&self, local_id: u64, connection: &Connection) -> TransferView {
         TransferView {
-            // Not the session itself, with which an observer could join the transfer.
-            id: blake3::hash(&number.to_le_bytes()).to_hex()[..16].to_owned(),
-            name: self.label(&end.name),
-            peer: end.peer.address.to_string(),
-            arrives: !matches!(end.content, Content::Source(_) | Content::List(..)),
+            // A hash, because with the connection id itself an observer could join the transfer.
+            id: blake3::hash(&local_id.to_le_bytes()).to_hex()[..16].to_owned(),
+            name: self.label(&connection.name),
+            peer: connection.peer.address.to_string(),
+            is_upload: !matches!(connection.content, Content::Source(_) | Content::List(..)),
             state: "running".to_owned(),
-            progress: end.transfer.view(),
+            progress: connection.transfer.view(),
         }
     }
 }

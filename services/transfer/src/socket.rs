@@ -8,14 +8,14 @@ use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_size};
 
-/// The most bytes of a datagram, and of the datagrams that one call sends.
-pub(crate) const LENGTH_LIMIT: usize = 65_507;
+/// The maximum size of a datagram, and of all datagrams that one call sends.
+pub(crate) const MAX_UDP_PAYLOAD: usize = 65_507;
 /// Buffers that one call fills. Each takes many datagrams.
 const BUFFERS: usize = 16;
-/// Room for bursts that arrive while this process waits for the processor. Systems allow less.
+/// Room for bursts that arrive while this process waits for the CPU. The system may grant less.
 const SOCKET_BUFFER: usize = 4 << 20;
 /// A datagram that cannot be sent within this time is lost.
-const SEND_LIMIT: Duration = Duration::from_millis(100);
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Where a datagram came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Socket {
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let state = UdpSocketState::new((&socket).into()).ok();
-        // Less is enough to work.
+        // The transfer also works with smaller buffers.
         let _ = set_socket_recv_buffer_size(&socket, SOCKET_BUFFER);
         let _ = set_socket_send_buffer_size(&socket, SOCKET_BUFFER);
         let peer = Peer { address: socket.local_addr()?, local: None };
@@ -75,7 +75,7 @@ impl Socket {
             };
             match state.try_send((&self.socket).into(), &transmit) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    if !matches!(self.wait(PollFlags::OUT, SEND_LIMIT, None), Ok(true)) {
+                    if !matches!(self.wait(PollFlags::OUT, SEND_TIMEOUT, None), Ok(true)) {
                         return;
                     }
                 }

@@ -9,7 +9,8 @@ use std::time::Instant;
 
 use chassis::platform::{FileExt as _, change_stamp, free_space};
 
-/// A second reading would delay a transfer of more bytes per second, so it needs a reason there.
+/// Above this rate in bytes per second, a second read would delay the transfer, so it happens only
+/// if the file's change stamp differs.
 const FAST: f64 = 50e6;
 
 #[derive(Debug)]
@@ -39,7 +40,7 @@ impl Source {
 
     /// Whether to read the file again after its last byte. A new stamp alone is no failure, because
     /// a file that was only renamed or replaced has one too.
-    pub(crate) fn needs_second_reading(&self) -> io::Result<bool> {
+    pub(crate) fn needs_second_read(&self) -> io::Result<bool> {
         let is_fast = self.size() as f64 > FAST * self.opened_at.elapsed().as_secs_f64();
         Ok(!is_fast || change_stamp(&self.file.metadata()?) != change_stamp(&self.metadata))
     }

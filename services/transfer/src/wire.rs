@@ -1,97 +1,106 @@
-//! Datagrams: the messages of the document are text, ours are JSON after `h | 0 | `, which an old
-//! server ignores, and parts of a file have a short binary header.
+//! The wire format. Stop-and-wait messages are text, as in the course document (`docs/origin.md`).
+//! The other messages are JSON after `h | 0 | `, which a legacy server ignores, and chunks of a
+//! file have a short binary header.
 //!
-//! With a key every datagram of ours is sealed: AES-256-GCM, with keys made from the shared key,
-//! the id of the transfer and the direction.
+//! With a key every datagram is sealed with AES-256-GCM. Its keys are derived from the pre-shared
+//! key, the connection id and the direction.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use transfer_protocol::{Message, Packet, Part, document};
+use transfer_protocol::{Chunk, Message, Packet, compat};
 
-/// The greeting of an unknown version begins so too.
+/// The prefix of JSON messages, in every version of the protocol.
 const TEXT: &[u8] = b"h | 0 | ";
 const DATA: u8 = 1;
 const SEALED: u8 = 2;
-/// Kind, id, number, distance to the least number, position.
+/// Kind, connection id, packet number, its distance from `least_unacked`, offset.
 pub(crate) const DATA_HEADER: usize = 1 + 8 + 8 + 4 + 8;
-/// Kind, id, counter.
+/// Kind, connection id, counter.
 pub(crate) const SEAL_HEADER: usize = 1 + 8 + 8;
 /// The additional bytes of a sealed datagram.
-pub(crate) const SEAL: usize = SEAL_HEADER + 16;
-/// A greeting is longer than its answer, so that a forged one cannot amplify an attack.
-const GREETING_LENGTH: usize = 320;
-/// How late a datagram may be, in datagrams.
+pub(crate) const SEAL_OVERHEAD: usize = SEAL_HEADER + 16;
+/// A `ClientHello` is padded to be longer than its response, so that a spoofed one cannot amplify
+/// an attack (RFC 9000, section 8.1).
+const MIN_CLIENT_HELLO_BYTES: usize = 320;
+/// The size of the anti-replay window, in datagrams.
 const REPLAY_WINDOW: u64 = 4096;
 
 /// Writes a message that carries no bytes of a file.
 pub(crate) fn encode(packet: &Packet) -> Vec<u8> {
-    if let Message::Document(message) = &packet.message {
+    if let Message::Compat(message) = &packet.message {
         return message.header().into_bytes();
     }
     let mut datagram = TEXT.to_vec();
     serde_json::to_writer(&mut datagram, packet).expect("packets serialize to JSON");
-    if matches!(packet.message, Message::Greet(_)) {
-        datagram.resize(datagram.len().max(GREETING_LENGTH), b' ');
+    if matches!(packet.message, Message::ClientHello(_)) {
+        datagram.resize(datagram.len().max(MIN_CLIENT_HELLO_BYTES), b' ');
     }
     datagram
 }
 
-/// Writes the header of a part of a file.
-pub(crate) fn encode_data(id: u64, number: u64, least: u64, to: u64, datagram: &mut [u8]) {
-    let distance = u32::try_from(number - least).unwrap_or(u32::MAX);
+/// Writes the header of a chunk of a file.
+pub(crate) fn encode_data(
+    id: u64,
+    packet_number: u64,
+    least_unacked: u64,
+    offset: u64,
+    datagram: &mut [u8],
+) {
+    let distance = u32::try_from(packet_number - least_unacked).unwrap_or(u32::MAX);
     datagram[0] = DATA;
     datagram[1..9].copy_from_slice(&id.to_le_bytes());
-    datagram[9..17].copy_from_slice(&number.to_le_bytes());
+    datagram[9..17].copy_from_slice(&packet_number.to_le_bytes());
     datagram[17..21].copy_from_slice(&distance.to_le_bytes());
-    datagram[21..29].copy_from_slice(&to.to_le_bytes());
+    datagram[21..29].copy_from_slice(&offset.to_le_bytes());
 }
 
 /// Reads a datagram that begins at `start` in the driver's buffer.
 pub(crate) fn decode(datagram: &[u8], start: usize) -> Option<Packet> {
     if let Some(text) = datagram.strip_prefix(TEXT) {
         let packet = serde_json::from_slice::<Packet>(text).ok()?;
-        let is_forged =
-            matches!(packet.message, Message::Greet(_)) && datagram.len() < GREETING_LENGTH;
-        return (!is_forged).then_some(packet);
+        let is_unpadded = matches!(packet.message, Message::ClientHello(_))
+            && datagram.len() < MIN_CLIENT_HELLO_BYTES;
+        return (!is_unpadded).then_some(packet);
     }
     if datagram.first() != Some(&DATA) {
-        let mut message = document::Message::parse(datagram)?;
-        if let document::Message::Data { part, .. } = &mut message {
-            part.at += start as u64;
+        let mut message = compat::Message::parse(datagram)?;
+        if let compat::Message::Data { chunk, .. } = &mut message {
+            chunk.start += start as u64;
         }
-        return Some(Packet { id: 0, message: Message::Document(message) });
+        return Some(Packet { id: 0, message: Message::Compat(message) });
     }
     let length = datagram.len().checked_sub(DATA_HEADER)? as u64;
     let distance = u32::from_le_bytes(*datagram[17..].first_chunk()?);
-    let number = word(datagram, 9)?;
-    let least = number.checked_sub(distance.into())?;
-    let part = Part { at: (start + DATA_HEADER) as u64, length };
-    let message = Message::Data { number, least, to: word(datagram, 21)?, part };
-    Some(Packet { id: word(datagram, 1)?, message })
+    let packet_number = read_u64(datagram, 9)?;
+    let least_unacked = packet_number.checked_sub(distance.into())?;
+    let chunk = Chunk { start: (start + DATA_HEADER) as u64, length };
+    let message =
+        Message::Data { packet_number, least_unacked, offset: read_u64(datagram, 21)?, chunk };
+    Some(Packet { id: read_u64(datagram, 1)?, message })
 }
 
-fn word(datagram: &[u8], at: usize) -> Option<u64> {
+fn read_u64(datagram: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*datagram.get(at..)?.first_chunk()?))
 }
 
 /// The id of a sealed datagram.
 pub(crate) fn sealed_id(datagram: &[u8]) -> Option<u64> {
-    (datagram.first() == Some(&SEALED)).then(|| word(datagram, 1)).flatten()
+    (datagram.first() == Some(&SEALED)).then(|| read_u64(datagram, 1)).flatten()
 }
 
-/// The two ends of a transfer have different keys for their datagrams.
+/// The client and the server seal their datagrams with different keys.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Side {
     Client,
     Server,
 }
 
-/// Seals the datagrams of one end of a transfer, and opens those of the other.
+/// Seals the datagrams of one side of a connection, and opens those of the other.
 pub(crate) struct Cipher {
     pub(crate) id: u64,
     own: LessSafeKey,
     other: LessSafeKey,
     counter: u64,
-    /// The highest counter of the other end, and which ones below it have arrived.
+    /// The highest counter of the peer, and which ones below it have arrived.
     newest: u64,
     seen: [u64; REPLAY_WINDOW as usize / 64],
 }
@@ -109,7 +118,8 @@ impl Cipher {
         };
         let (client, server) = (derive(Side::Client), derive(Side::Server));
         let (own, other) = if side == Side::Client { (client, server) } else { (server, client) };
-        // Random, because a server that restarts may answer the same greeting with the same key.
+        // Random, because a restarted server may respond to the same `ClientHello` with the same
+        // key.
         let counter = chassis::seed() >> 1;
         Self { id, own, other, counter, newest: 0, seen: [0; REPLAY_WINDOW as usize / 64] }
     }
@@ -127,16 +137,16 @@ impl Cipher {
         tag.copy_from_slice(sealed.expect("a datagram is short").as_ref());
     }
 
-    /// Opens a datagram in place. Returns its content, or `None` if it is forged or repeated.
+    /// Opens a datagram in place. Returns its content, or `None` if it is forged or replayed.
     pub(crate) fn open<'a>(&mut self, datagram: &'a mut [u8]) -> Option<&'a mut [u8]> {
-        let counter = word(datagram, 9)?;
+        let counter = read_u64(datagram, 9)?;
         let (header, content) = datagram.split_at_mut_checked(SEAL_HEADER)?;
         let opened = self.other.open_in_place(nonce(counter), Aad::from(header), content).ok()?;
         self.is_new(counter).then_some(opened)
     }
 
-    /// Notes an authentic counter (RFC 4303, 3.4.3). Returns false if it was there before, or is
-    /// too old to tell.
+    /// Records an authentic counter (RFC 4303, 3.4.3). Returns false if it is a replay, or older
+    /// than the window.
     fn is_new(&mut self, counter: u64) -> bool {
         let slot = |counter: u64| ((counter % REPLAY_WINDOW / 64) as usize, 1 << (counter % 64));
         if self.newest < counter {
@@ -164,7 +174,7 @@ fn nonce(counter: u64) -> Nonce {
 /// A sealed copy of a datagram, or the datagram itself without a key.
 pub(crate) fn seal(cipher: Option<&mut Cipher>, datagram: Vec<u8>) -> Vec<u8> {
     let Some(cipher) = cipher else { return datagram };
-    let mut sealed = vec![0; datagram.len() + SEAL];
+    let mut sealed = vec![0; datagram.len() + SEAL_OVERHEAD];
     sealed[SEAL_HEADER..][..datagram.len()].copy_from_slice(&datagram);
     cipher.seal(&mut sealed);
     sealed
@@ -178,7 +188,7 @@ mod tests {
     fn a_full_acknowledgement_fits_the_shortest_datagram() {
         let ranges = vec![(4_000_000_000, 4_000_000_001); 16];
         let datagram = encode(&Packet { id: u64::MAX, message: Message::Ack { ranges } });
-        assert!(datagram.len() + SEAL <= 512, "{}", datagram.len());
+        assert!(datagram.len() + SEAL_OVERHEAD <= 512, "{}", datagram.len());
     }
 
     #[test]

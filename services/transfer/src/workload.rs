@@ -1,5 +1,5 @@
-//! What `ensemble test transfer` does: clients send and receive a few files, and compare their
-//! hashes.
+//! The workload of `ensemble test transfer`: clients upload and download a few files, and the
+//! checker compares their hashes.
 
 mod bugs;
 
@@ -17,20 +17,20 @@ use crate::client::{Addresses, Client, GetOptions, View};
 
 /// Few files, so that clients send the same one.
 const FILES: u32 = 5;
-/// The bytes of a file. Two files of no bytes could not be told apart.
+/// The sizes of the files. Two empty files could not be distinguished.
 const SIZES: std::ops::Range<usize> = 16..300_000;
 /// Bytes per second, so that a fault hits a transfer in its middle.
 const RATE: u64 = 2_000_000;
-/// The answer if the server does not have the file.
+/// The response if the server does not have the file.
 const MISSING: &str = "missing";
 
-/// The proof of the file transfer.
+/// The fault test of the file transfer.
 pub static WORKLOAD: Workload = Workload {
     system: "transfer",
     about: "Clients send and receive five files, which they replace again and again.",
     client: |client| Box::pin(put_and_get(client)),
     finish: None,
-    judge,
+    judge: check,
     faults: NemesisConfig::of_processes("transfer"),
     bugs: bugs::BUGS,
 };
@@ -43,9 +43,10 @@ fn hash(content: &[u8]) -> String {
 async fn put_and_get(mut client: fault_test::Client) -> Result<(), Failure> {
     let address = client.other_addresses("transfer", "port").await?.remove(0);
     let server = tokio::task::spawn_blocking(move || Addresses::resolve(&address));
-    let (patience, key) = (client.deadline(), client.setting("TRANSFER_KEY"));
+    let (handshake_timeout, key) = (client.deadline(), client.setting("TRANSFER_KEY"));
     let key = key.map(|key| key.trim().to_owned()).filter(|key| !key.is_empty());
-    let transfer = Client { key, limit: Some(RATE), ..Client::new(server.await??, patience) };
+    let transfer =
+        Client { key, rate_limit: Some(RATE), ..Client::new(server.await??, handshake_timeout) };
     while client.next().await {
         let file = format!("f{}", client.random.random_range(1..=FILES));
         let (name, transfer) = (format!("{}-{file}", client.run()), transfer.clone());
@@ -72,43 +73,44 @@ async fn put_and_get(mut client: fault_test::Client) -> Result<(), Failure> {
 }
 
 /// Ends a transfer that takes much longer than a restart of the server.
-fn watch(transfer: &Client) -> impl FnMut(&View) -> bool + use<> {
-    let until = Instant::now() + 5 * transfer.patience;
+fn abort_when_stuck(transfer: &Client) -> impl FnMut(&View) -> bool + use<> {
+    let until = Instant::now() + 5 * transfer.handshake_timeout;
     move |_| Instant::now() < until
 }
 
 fn put(transfer: &Client, name: &str, content: &[u8]) -> anyhow::Result<()> {
     let mut file = tempfile::tempfile()?;
     file.write_all(content)?;
-    transfer.put(file, name, false, &mut watch(transfer)).map(drop)
+    transfer.put(file, name, false, &mut abort_when_stuck(transfer)).map(drop)
 }
 
 fn get(transfer: &Client, name: &str) -> anyhow::Result<Vec<u8>> {
-    let folder = tempfile::tempdir()?;
-    transfer.get(name, folder.path(), GetOptions::default(), &mut watch(transfer))?;
-    Ok(std::fs::read(folder.path().join(name))?)
+    let directory = tempfile::tempdir()?;
+    transfer.get(name, directory.path(), GetOptions::default(), &mut abort_when_stuck(transfer))?;
+    Ok(std::fs::read(directory.path().join(name))?)
 }
 
 fn file(call: &Call) -> &str {
     call.input["file"].as_str().unwrap_or_default()
 }
 
-fn judge(history: &History) -> Vec<CheckResult> {
+fn check(history: &History) -> Vec<CheckResult> {
     let calls = &history.calls;
-    let mut puts: Vec<_> = history.answered("put").map(|(place, ..)| place).collect();
-    puts.sort_unstable_by_key(|place| calls[*place].ended_us);
-    // For each file: when one more client knew that it is stored, and the newest one at that time.
+    let mut puts: Vec<_> = history.answered("put").map(|(index, ..)| index).collect();
+    puts.sort_unstable_by_key(|index| calls[*index].ended_us);
+    // For each file: the time of each successful put, and the newest put that had succeeded by
+    // then.
     let mut stored = BTreeMap::<_, Vec<(u64, usize)>>::new();
-    for place in puts {
-        let stored = stored.entry(file(&calls[place])).or_default();
-        let newest = stored.last().map_or(place, |(_, newest)| *newest);
-        let newest = [newest, place].into_iter().max_by_key(|place| calls[*place].began_us);
-        stored.push((calls[place].ended_us, newest.unwrap_or(place)));
+    for index in puts {
+        let stored = stored.entry(file(&calls[index])).or_default();
+        let newest = stored.last().map_or(index, |(_, newest)| *newest);
+        let newest = [newest, index].into_iter().max_by_key(|index| calls[*index].began_us);
+        stored.push((calls[index].ended_us, newest.unwrap_or(index)));
     }
     let sent =
-        history.of("put").map(|(place, put)| ((file(put), put.input["hash"].as_str()), place));
+        history.of("put").map(|(index, put)| ((file(put), put.input["hash"].as_str()), index));
     let sent: BTreeMap<_, _> = sent.collect();
-    let violation = history.answered("get").find_map(|(place, get, hash)| {
+    let violation = history.answered("get").find_map(|(index, get, hash)| {
         // The newest file that the server certainly had when this call began.
         let stored = stored.get(file(get)).map_or(&[][..], |stored| stored);
         let known = stored.partition_point(|(ended_us, _)| *ended_us < get.began_us);
@@ -124,8 +126,8 @@ fn judge(history: &History) -> Vec<CheckResult> {
                 let before = puts.filter(|(_, put)| {
                     put.began_us < get.began_us && !matches!(put.outcome, Outcome::Failed(_))
                 });
-                let last = before.max_by_key(|(_, put)| put.began_us).map(|(place, _)| place);
-                ("nobody has sent this content", newest.or(last).into_iter().collect())
+                let last = before.max_by_key(|(_, put)| put.began_us).map(|(index, _)| index);
+                ("no client has sent this content", newest.or(last).into_iter().collect())
             }
             (Some(source), Some(newest))
                 if calls[source].answer().is_some()
@@ -136,7 +138,7 @@ fn judge(history: &History) -> Vec<CheckResult> {
             (Some(_), _) => return None,
         };
         let reason = format!("{}: {reason}", file(get));
-        Some(Violation { reason, calls: [others, vec![place]].concat() })
+        Some(Violation { reason, calls: [others, vec![index]].concat() })
     });
     let title = "A stored file is there, byte for byte, until a newer one replaces it";
     let checked = history.answered("get").count();

@@ -1,5 +1,5 @@
-//! Real servers on loopback, used by our client and by a client of the original lab, and our client
-//! with a server of the lab. Both are written from the text of the lab.
+//! Real servers on loopback, used by our client and by a legacy client, and our client with a
+//! legacy server. Both legacy peers are written from the course document (`docs/origin.md`).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -22,24 +22,24 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const KEY: &str = "0123456789abcdef";
 const PLAIN: GetOptions = GetOptions { resume: false, force: false };
 
-/// A server with its own folder.
+/// A server with its own directory.
 struct Server {
     process: Process,
-    folder: TempDir,
+    directory: TempDir,
     variables: BTreeMap<&'static str, String>,
 }
 
 impl Server {
     fn start(settings: &[(&'static str, &str)]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut variables = BTreeMap::from([
             ("TRANSFER_ADDRESS", free_address()),
             ("TRANSFER_SIDE_ADDRESS", free_address()),
-            ("TRANSFER_DIRECTORY", folder.path().join("files").display().to_string()),
+            ("TRANSFER_DIRECTORY", directory.path().join("files").display().to_string()),
         ]);
         variables.extend(settings.iter().map(|(name, value)| (*name, (*value).to_owned())));
         let process = Process::start(env!("CARGO_BIN_EXE_transfer-server"), &variables);
-        Self { process, folder, variables }
+        Self { process, directory, variables }
     }
 
     fn restart(&mut self) {
@@ -57,14 +57,14 @@ impl Server {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join("files").join(name)
+        self.directory.path().join("files").join(name)
     }
 
     fn stored(&self, name: &str) -> Option<Vec<u8>> {
         fs::read(self.path(name)).ok()
     }
 
-    /// Waits until its directory has so many entries, hidden ones included.
+    /// Waits until its directory has this many entries, hidden ones included.
     async fn until_entries(&self, count: usize) {
         let entries = || fs::read_dir(self.path("")).expect("readable").count();
         until(&self.process, async || (entries() == count).then_some(())).await;
@@ -83,8 +83,8 @@ fn content(length: usize) -> Vec<u8> {
 }
 
 fn file(content: &[u8]) -> File {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("file");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("file");
     fs::write(&path, content).expect("written");
     File::options().read(true).write(true).open(path).expect("opened")
 }
@@ -99,13 +99,13 @@ fn files_of_all_sizes_are_sent_and_received() {
         let server = Server::start(settings);
         let key = settings.first().map(|_| KEY.to_owned());
         let client = Client { key, ..server.client() };
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         for length in [0, 1, 5_000_000] {
             let (name, content) = (format!("{length} bytes"), content(length));
             client.put(file(&content), &name, false, &mut |_| true).expect("sent");
             assert!(server.stored(&name).is_some_and(|stored| stored == content), "{name}");
-            client.get(&name, folder.path(), PLAIN, &mut |_| true).expect("received");
-            assert!(fs::read(folder.path().join(&name)).expect("there") == content, "{name}");
+            client.get(&name, directory.path(), PLAIN, &mut |_| true).expect("received");
+            assert!(fs::read(directory.path().join(&name)).expect("there") == content, "{name}");
         }
         let sizes = client.list("").expect("listed").into_iter().map(|entry| entry.size);
         assert_eq!(sizes.collect::<Vec<_>>(), [0, 1, 5_000_000]);
@@ -113,30 +113,31 @@ fn files_of_all_sizes_are_sent_and_received() {
 }
 
 #[test]
-fn a_transfer_survives_the_death_of_its_server() {
+fn a_transfer_survives_a_crash_of_its_server() {
     let mut server = Server::start(&[]);
-    let client = Client { limit: Some(4_000_000), ..server.client() };
+    let client = Client { rate_limit: Some(4_000_000), ..server.client() };
     let content = content(4_000_000);
-    let (mut deaths, mut before) = (0, 0);
-    let mut watch = |view: &View| {
-        if deaths == 0 && view.done > 1_000_000 {
-            (deaths, before) = (1, view.done);
+    let (mut crashes, mut before) = (0, 0);
+    let mut on_progress = |view: &View| {
+        if crashes == 0 && view.done > 1_000_000 {
+            (crashes, before) = (1, view.done);
             server.restart();
         }
         // It continues where it was: the first parts are not sent again.
-        assert!(deaths == 0 || view.done == 0 || view.done + 200_000 > before, "{view:?}");
+        assert!(crashes == 0 || view.done == 0 || view.done + 200_000 > before, "{view:?}");
         true
     };
-    client.put(file(&content), "a", false, &mut watch).expect("sent");
-    assert_eq!(deaths, 1);
+    client.put(file(&content), "a", false, &mut on_progress).expect("sent");
+    assert_eq!(crashes, 1);
     assert!(server.stored("a").is_some_and(|stored| stored == content));
 }
 
 #[test]
 fn an_interrupted_client_resumes() {
     let server = Server::start(&[]);
-    let (content, folder) = (content(4_000_000), tempfile::tempdir().expect("a folder"));
-    let (slow, started) = (Client { limit: Some(10_000_000), ..server.client() }, Instant::now());
+    let (content, directory) = (content(4_000_000), tempfile::tempdir().expect("a directory"));
+    let (slow, started) =
+        (Client { rate_limit: Some(10_000_000), ..server.client() }, Instant::now());
     let source = file(&content);
     let source = || source.try_clone().expect("open");
     let until_half = |view: &View| view.done < 2_000_000;
@@ -148,12 +149,12 @@ fn an_interrupted_client_resumes() {
     };
     slow.put(source(), "a", true, &mut { from_half }).expect("sent");
     assert!(server.stored("a").is_some_and(|stored| stored == content));
-    slow.get("a", folder.path(), PLAIN, &mut { until_half }).expect_err("interrupted");
-    assert!(!folder.path().join("a").exists(), "half a file has its name");
-    slow.get("a", folder.path(), GetOptions { resume: true, ..PLAIN }, &mut { from_half })
+    slow.get("a", directory.path(), PLAIN, &mut { until_half }).expect_err("interrupted");
+    assert!(!directory.path().join("a").exists(), "half a file has its name");
+    slow.get("a", directory.path(), GetOptions { resume: true, ..PLAIN }, &mut { from_half })
         .expect("received");
     assert!(started.elapsed() > Duration::from_millis(500), "8 MB faster than the limit");
-    assert!(fs::read(folder.path().join("a")).expect("there") == content);
+    assert!(fs::read(directory.path().join("a")).expect("there") == content);
 }
 
 #[test]
@@ -164,7 +165,7 @@ fn two_clients_may_send_one_name() {
     let again = sources[0].try_clone().expect("open");
     thread::scope(|scope| {
         for source in sources.into_iter().chain([again]) {
-            let client = Client { limit: Some(10_000_000), ..server.client() };
+            let client = Client { rate_limit: Some(10_000_000), ..server.client() };
             scope.spawn(move || client.put(source, "a", false, &mut |_| true).expect("sent"));
         }
     });
@@ -173,32 +174,32 @@ fn two_clients_may_send_one_name() {
 }
 
 #[test]
-fn refusals_give_the_reason() {
+fn rejections_give_the_reason() {
     let small = [("TRANSFER_KEY", KEY), ("TRANSFER_SIZE_MIB", "1"), ("TRANSFER_SESSIONS", "1")];
     let server = Server::start(&small);
     let client = Client { key: Some(KEY.to_owned()), ..server.client() };
     let put = |client: &Client, length, name: &str| {
         let sent = client.put(file(&vec![0; length]), name, false, &mut |_| true);
-        format!("{:#}", sent.expect_err("refused"))
+        format!("{:#}", sent.expect_err("rejected"))
     };
     let reason = put(&client, 2_000_000, "a");
-    assert!(reason.contains("a: 2000000 bytes; this server takes 1048576"), "{reason}");
+    assert!(reason.contains("a: 2000000 bytes; this server accepts 1048576"), "{reason}");
     assert!(put(&client, 1, "../a").contains("a name is a relative path"));
     let reason = put(&Client { key: None, ..client.clone() }, 1, "a");
     assert!(reason.contains("this server needs a key: set TRANSFER_KEY"), "{reason}");
     let wrong = Some(KEY.to_uppercase());
-    let patience = Duration::from_secs(1);
-    let reason = put(&Client { key: wrong, patience, ..client.clone() }, 1, "a");
+    let handshake_timeout = Duration::from_secs(1);
+    let reason = put(&Client { key: wrong, handshake_timeout, ..client.clone() }, 1, "a");
     assert!(reason.ends_with("is its TRANSFER_KEY the same?"), "{reason}");
-    let slow = Client { limit: Some(1_000_000), ..client.clone() };
+    let slow = Client { rate_limit: Some(1_000_000), ..client.clone() };
     let mut reason = String::new();
-    let mut watch = |view: &View| {
+    let mut on_progress = |view: &View| {
         if view.done > 0 && reason.is_empty() {
             reason = put(&client, 1, "b");
         }
         true
     };
-    slow.put(file(&content(500_000)), "a", false, &mut watch).expect("sent");
+    slow.put(file(&content(500_000)), "a", false, &mut on_progress).expect("sent");
     assert!(reason.contains("1 transfers are running, which is the limit"), "{reason}");
 }
 
@@ -228,7 +229,7 @@ fn rewrite_midway(file: &File) -> impl FnMut(&View) -> bool {
 #[tokio::test]
 async fn a_file_that_changes_while_it_is_sent_is_not_stored() {
     let server = Server::start(&[]);
-    let client = Client { limit: Some(300_000), ..server.client() };
+    let client = Client { rate_limit: Some(300_000), ..server.client() };
     let source = file(&content(300_000));
     let sent = source.try_clone().expect("open");
     let error = client.put(sent, "a", false, &mut rewrite_midway(&source)).expect_err("changed");
@@ -237,7 +238,7 @@ async fn a_file_that_changes_while_it_is_sent_is_not_stored() {
 
     fs::write(server.path("b"), content(300_000)).expect("written");
     let source = File::options().write(true).open(server.path("b")).expect("opened");
-    let into = tempfile::tempdir().expect("a folder");
+    let into = tempfile::tempdir().expect("a directory");
     let error = client.get("b", into.path(), PLAIN, &mut rewrite_midway(&source));
     assert!(error.expect_err("changed").to_string().contains("has changed while it was sent"));
     assert!(!into.path().join("b").exists());
@@ -250,8 +251,8 @@ fn a_file_that_is_replaced_while_it_is_sent_arrives_as_its_old_version() {
     let mut replace = |view: &View| {
         view.done == 0 || server.client().put(file(b"new"), "a", false, &mut |_| true).is_ok()
     };
-    let into = tempfile::tempdir().expect("a folder");
-    let slow = Client { limit: Some(500_000), ..server.client() };
+    let into = tempfile::tempdir().expect("a directory");
+    let slow = Client { rate_limit: Some(500_000), ..server.client() };
     slow.get("a", into.path(), PLAIN, &mut replace).expect("received");
     assert!(fs::read(into.path().join("a")).expect("received") == content(300_000));
 }
@@ -259,7 +260,7 @@ fn a_file_that_is_replaced_while_it_is_sent_arrives_as_its_old_version() {
 #[test]
 fn get_replaces_a_different_file_only_with_force() {
     let server = Server::start(&[]);
-    let (client, into) = (server.client(), tempfile::tempdir().expect("a folder"));
+    let (client, into) = (server.client(), tempfile::tempdir().expect("a directory"));
     let source = file(b"new");
     source.set_permissions(Permissions::from_mode(0o644)).expect("set");
     client.put(source, "a", false, &mut |_| true).expect("sent");
@@ -286,8 +287,8 @@ fn get_replaces_a_different_file_only_with_force() {
 #[test]
 fn a_directory_arrives_with_its_modes_and_times() {
     let server = Server::start(&[]);
-    let folder = tempfile::tempdir().expect("a folder");
-    let (source, into) = (folder.path().join("top"), folder.path().join("into"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let (source, into) = (directory.path().join("top"), directory.path().join("into"));
     fs::create_dir_all(source.join(".git/empty")).expect("created");
     fs::write(source.join(".git/.secret"), "secret").expect("written");
     fs::write(source.join("run"), "").expect("written");
@@ -313,7 +314,7 @@ fn a_directory_arrives_with_its_modes_and_times() {
         }
     }
     // A link at the receiver leads nowhere.
-    let outside = tempfile::tempdir().expect("a folder");
+    let outside = tempfile::tempdir().expect("a directory");
     symlink(outside.path(), server.path("out")).expect("a link");
     client.put(file(b"x"), "out/a", false, &mut |_| true).expect_err("a link");
     symlink(outside.path(), into.join("backup")).expect("a link");
@@ -338,21 +339,21 @@ fn every_address_of_a_server_is_tried() {
 #[tokio::test]
 async fn abandoned_transfers_leave_no_more_than_the_limit() {
     let server = Server::start(&[("TRANSFER_RESUME_FILES", "1")]);
-    let slow = Client { limit: Some(100_000), ..server.client() };
+    let slow = Client { rate_limit: Some(100_000), ..server.client() };
     for name in ["a", "b", "c"] {
         let until_begun = &mut |view: &View| view.done == 0;
         slow.put(file(&content(1_000_000)), name, false, until_begun).expect_err("interrupted");
     }
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     for message in ["s|0|half|6", "d|1|abc"] {
-        ask(&socket, server.address(), message.as_bytes());
+        exchange(&socket, server.address(), message.as_bytes());
     }
     server.until_logged("failed half").await;
     server.until_entries(1).await;
 }
 
 #[tokio::test]
-async fn greetings_alone_take_neither_disk_nor_sessions() {
+async fn handshakes_alone_take_neither_disk_nor_sessions() {
     let server = Server::start(&[("TRANSFER_SESSIONS", "4"), ("TRANSFER_RESERVE_MIB", "0")]);
     server.client().list("").expect("it serves");
     // Together they announce more than the disk has.
@@ -361,7 +362,7 @@ async fn greetings_alone_take_neither_disk_nor_sessions() {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
         let start = format!("s|0|{number}|{size}");
         for _ in 0..2 {
-            assert_eq!(ask(&socket, server.address(), start.as_bytes()), "a|1|1200");
+            assert_eq!(exchange(&socket, server.address(), start.as_bytes()), "a|1|1200");
         }
     }
     assert_eq!(fs::read_dir(server.path("")).expect("readable").count(), 0);
@@ -382,25 +383,25 @@ async fn rejected_datagrams_are_logged_and_names_stay_secret() {
     assert!(server.stored("a").is_none() && !server.process.log().contains("salaries"));
 }
 
-/// Sends a message until something answers.
-fn ask(socket: &UdpSocket, server: SocketAddr, message: &[u8]) -> String {
+/// Sends a message until a response arrives.
+fn exchange(socket: &UdpSocket, server: SocketAddr, message: &[u8]) -> String {
     socket.set_read_timeout(Some(Duration::from_millis(500))).expect("set");
     let mut buffer = [0; 1024];
     let attempt = |_| socket.send_to(message, server).and_then(|_| socket.recv(&mut buffer)).ok();
-    let length = (0..120).find_map(attempt).expect("an answer");
+    let length = (0..120).find_map(attempt).expect("a response");
     String::from_utf8_lossy(&buffer[..length]).into_owned()
 }
 
-/// The client of the lab: stops and waits, with five retries.
-fn send_as_in_the_lab(socket: &UdpSocket, server: SocketAddr, bar: &str, content: &[u8]) {
+/// A legacy client: stop-and-wait, with five retries.
+fn legacy_send(socket: &UdpSocket, server: SocketAddr, delimiter: &str, content: &[u8]) {
     socket.set_read_timeout(Some(Duration::from_millis(500))).expect("set");
-    let ask = |message: &[u8], seqno: usize| {
+    let exchange = |message: &[u8], seqno: usize| {
         for _ in 0..=5 {
             socket.send_to(message, server).expect("sent");
             let mut buffer = [0; 1024];
             while let Ok((length, _)) = socket.recv_from(&mut buffer) {
                 let text = std::str::from_utf8(&buffer[..length]).expect("an acknowledgement");
-                let words = text.split(bar).map(str::to_owned).collect::<Vec<_>>();
+                let words = text.split(delimiter).map(str::to_owned).collect::<Vec<_>>();
                 if words[0] == "a" && words[1].parse() == Ok(seqno + 1) {
                     return words;
                 }
@@ -408,66 +409,68 @@ fn send_as_in_the_lab(socket: &UdpSocket, server: SocketAddr, bar: &str, content
         }
         panic!("the server is malfunctioning");
     };
-    let start = format!("s{bar}0{bar}a | b.txt{bar}{}", content.len());
-    let buffer: usize = ask(start.as_bytes(), 0)[2].parse().expect("a number");
+    let start = format!("s{delimiter}0{delimiter}a | b.txt{delimiter}{}", content.len());
+    let buffer: usize = exchange(start.as_bytes(), 0)[2].parse().expect("a number");
     for (seqno, data) in (1..).zip(content.chunks(buffer - "d | 1000 | ".len())) {
-        ask(&[format!("d{bar}{seqno}{bar}").as_bytes(), data].concat(), seqno);
+        exchange(&[format!("d{delimiter}{seqno}{delimiter}").as_bytes(), data].concat(), seqno);
     }
 }
 
-/// The server of the lab, for one file. It repeats acknowledgements and ignores other messages. As
-/// in Python, a number may have spaces around it.
-fn receive_as_in_the_lab(socket: &UdpSocket, bar: &str) -> (String, Vec<u8>) {
+/// A legacy server, for one file. It repeats acknowledgements and ignores other messages. As in
+/// Python, a number may have spaces around it.
+fn legacy_receive(socket: &UdpSocket, delimiter: &str) -> (String, Vec<u8>) {
     let (mut name, mut size, mut next, mut content) = (String::new(), usize::MAX, 0, Vec::new());
     while content.len() < size {
         let mut message = [0; 1024];
         let (length, client) = socket.recv_from(&mut message).expect("a message");
         // One character for each byte.
         let text = message[..length].iter().copied().map(char::from).collect::<String>();
-        let [kind, seqno, rest] = text.splitn(3, bar).collect::<Vec<_>>()[..] else { continue };
+        let [kind, seqno, rest] = text.splitn(3, delimiter).collect::<Vec<_>>()[..] else {
+            continue;
+        };
         let seqno = seqno.trim().parse::<usize>().expect("a number");
-        let answer = match kind.trim() {
+        let response = match kind.trim() {
             "s" => {
-                let (file, total) = rest.split_once(bar).expect("a size");
+                let (file, total) = rest.split_once(delimiter).expect("a size");
                 (name, size) = (file.to_owned(), total.trim().parse().expect("a number"));
                 next = seqno + 1;
-                format!("a{bar}{next}{bar}{}", message.len())
+                format!("a{delimiter}{next}{delimiter}{}", message.len())
             }
             "d" => {
                 if seqno == next {
                     content.extend(rest.chars().map(|byte| byte as u8));
                     next += 1;
                 }
-                format!("a{bar}{next}")
+                format!("a{delimiter}{next}")
             }
             "end" => break,
             _ => continue,
         };
-        socket.send_to(answer.as_bytes(), client).expect("sent");
+        socket.send_to(response.as_bytes(), client).expect("sent");
     }
     (name, content)
 }
 
 #[test]
-fn a_client_of_the_lab_sends_to_our_server() {
+fn a_legacy_client_sends_to_our_server() {
     let server = Server::start(&[]);
     server.client().list("").expect("it serves");
-    for bar in [" | ", "|"] {
+    for delimiter in [" | ", "|"] {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
         // The same start message twice from one port, with new content.
         for content in [Vec::new(), vec![b' '], vec![b'|'], content(100_000)] {
-            send_as_in_the_lab(&socket, server.address(), bar, &content);
+            legacy_send(&socket, server.address(), delimiter, &content);
             assert_eq!(server.stored("a | b.txt"), Some(content));
         }
     }
 }
 
 #[test]
-fn our_client_sends_to_a_server_of_the_lab() {
-    for bar in [" | ", "|"] {
+fn our_client_sends_to_a_legacy_server() {
+    for delimiter in [" | ", "|"] {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
         let client = Client::new(socket.local_addr().expect("bound"), DEADLINE);
-        let receiving = thread::spawn(move || receive_as_in_the_lab(&socket, bar));
+        let receiving = thread::spawn(move || legacy_receive(&socket, delimiter));
         let content = content(50_000);
         let sent = client.put(file(&content), "a.txt", false, &mut |_| true).expect("sent");
         assert!(sent.is_unverified);
@@ -476,12 +479,12 @@ fn our_client_sends_to_a_server_of_the_lab() {
 }
 
 #[test]
-fn a_server_of_the_lab_never_gets_the_end_of_a_changed_file() {
+fn a_legacy_server_never_gets_the_end_of_a_changed_file() {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let server = socket.local_addr().expect("bound");
     let own = socket.try_clone().expect("open");
-    let receiving = thread::spawn(move || receive_as_in_the_lab(&socket, "|"));
-    let client = Client { limit: Some(50_000), ..Client::new(server, DEADLINE) };
+    let receiving = thread::spawn(move || legacy_receive(&socket, "|"));
+    let client = Client { rate_limit: Some(50_000), ..Client::new(server, DEADLINE) };
     let source = file(&content(50_000));
     let sent = source.try_clone().expect("open");
     let error = client.put(sent, "a", false, &mut rewrite_midway(&source)).expect_err("changed");
@@ -496,17 +499,17 @@ async fn commands_find_the_server_that_runs_here() {
     server.client().list("").expect("it serves");
     let shell =
         Shell::new(&transfer::COMMANDS, &[server.variables["TRANSFER_SIDE_ADDRESS"].clone()]);
-    let folder = server.folder.path();
-    fs::write(folder.join("one"), "1").expect("written");
-    fs::write(folder.join("two"), "22").expect("written");
-    let path = |name: &str| folder.join(name).display().to_string();
+    let directory = server.directory.path();
+    fs::write(directory.join("one"), "1").expect("written");
+    fs::write(directory.join("two"), "22").expect("written");
+    let path = |name: &str| directory.join(name).display().to_string();
     let mistyped = shell.fail(&format!("put {} 192.0.2.7", path("one")), 1).await;
     assert!(mistyped.contains("192.0.2.7") && !server.path("one").exists(), "{mistyped}");
     shell.succeed(&format!("put {} {}", path("one"), path("two"))).await;
     let listed = shell.succeed("list").await;
     assert_eq!(listed.text, "NAME  SIZE\none   1 B\ntwo   2 B\n");
     shell.succeed(&format!("get two --into {}", path("received"))).await;
-    assert_eq!(fs::read_to_string(folder.join("received/two")).expect("received"), "22");
+    assert_eq!(fs::read_to_string(directory.join("received/two")).expect("received"), "22");
     let twice = shell.fail(&format!("put {} {}", path("two"), path("received/two")), 1).await;
     assert!(twice.contains("two files would get this name"), "{twice}");
     let missing = shell.fail("get three", 1).await;

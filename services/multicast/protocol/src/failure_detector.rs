@@ -1,4 +1,4 @@
-//! Which nodes can work together, as far as this one knows.
+//! The failure detector: finds, from heartbeats, a set of nodes that can all reach each other.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,61 +6,76 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox};
 
 use crate::Multicast;
-use crate::views::View;
-use crate::vocabulary::{Incarnations, Notification, Phase, ViewId};
+use crate::messages::{CrashVector, Notification, Phase, ViewId};
+use crate::view_change::View;
 
-/// What another node has said.
+/// Orders the heartbeats of one node, also across restarts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HeartbeatId {
+    pub(crate) incarnation: u64,
+    pub(crate) sequence: u64,
+}
+
+/// The content of another node's last heartbeat.
 #[derive(Debug)]
-pub(crate) struct Peer {
-    /// The incarnation and number of its last heartbeat.
-    pub(crate) latest: (u64, u64),
+pub(crate) struct PeerState {
+    /// The id of its last heartbeat.
+    pub(crate) latest: HeartbeatId,
     /// When its last heartbeat arrived. `None` if the link broke after that.
-    pub(crate) heard_at: Option<Duration>,
+    pub(crate) received_at: Option<Duration>,
     /// The nodes from which it receives heartbeats.
-    pub(crate) hears: BTreeSet<NodeId>,
+    pub(crate) receives_from: BTreeSet<NodeId>,
     /// Its view.
     pub(crate) view: ViewId,
 }
 
-impl Default for Peer {
+impl Default for PeerState {
     fn default() -> Self {
-        Self { latest: (0, 0), heard_at: None, hears: BTreeSet::new(), view: ViewId::NONE }
+        Self {
+            latest: HeartbeatId::default(),
+            received_at: None,
+            receives_from: BTreeSet::new(),
+            view: ViewId::NONE,
+        }
     }
 }
 
 impl Multicast {
-    /// The nodes whose heartbeats arrive.
-    pub(crate) fn heard_recently(&self, now: Duration) -> impl Iterator<Item = NodeId> {
-        let limit = self.config.suspect_after;
-        let alive = self
-            .peers
-            .iter()
-            .filter(move |(_, peer)| peer.heard_at.is_some_and(|heard_at| now < heard_at + limit));
+    /// Returns the peers that are not suspected, because a recent heartbeat has arrived.
+    pub(crate) fn alive_peers(&self, now: Duration) -> impl Iterator<Item = NodeId> {
+        let timeout = self.config.suspect_after;
+        let alive = self.peers.iter().filter(move |(_, peer)| {
+            peer.received_at.is_some_and(|received_at| now < received_at + timeout)
+        });
         alive.map(|(node, _)| *node)
     }
 
-    /// The link to a node is broken.
-    pub(crate) fn lose(&mut self, node: NodeId) {
+    /// Suspects a node whose connection has failed.
+    pub(crate) fn suspect(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.heard_at = None;
+            peer.received_at = None;
         }
     }
 
-    /// A set of nodes, with this one, that all hear each other. A link may be broken in one
-    /// direction, or between two nodes that a third one can reach: so the node with the most broken
-    /// links is left out until none is left, and a member of the view only after the others.
+    /// Returns a fully connected set of nodes that includes this one.
+    ///
+    /// A link may fail in one direction, or between two nodes that a third one can reach. The node
+    /// with the most failed links is therefore removed until no failed link remains. In a tie,
+    /// members of the current view stay.
     pub(crate) fn reachable(&self, now: Duration) -> BTreeSet<NodeId> {
-        let hears = |one: NodeId, other| self.peers[&one].hears.contains(&other);
-        let alive = self.heard_recently(now).filter(|node| hears(*node, self.config.me));
+        let receives_from = |one: NodeId, other| self.peers[&one].receives_from.contains(&other);
+        let alive = self.alive_peers(now).filter(|node| receives_from(*node, self.config.me));
         let mut group: BTreeSet<NodeId> = alive.collect();
         loop {
-            let broken_links = |node: NodeId| {
+            let failed_links = |node: NodeId| {
                 let others = group.iter().filter(|other| **other != node);
-                others.filter(|other| !hears(node, **other) || !hears(**other, node)).count()
+                others
+                    .filter(|other| !receives_from(node, **other) || !receives_from(**other, node))
+                    .count()
             };
             let is_new = |node: &NodeId| !self.view.members.contains(node);
-            match group.iter().copied().max_by_key(|node| (broken_links(*node), is_new(node))) {
-                Some(worst) if broken_links(worst) > 0 => group.remove(&worst),
+            match group.iter().copied().max_by_key(|node| (failed_links(*node), is_new(node))) {
+                Some(worst) if failed_links(worst) > 0 => group.remove(&worst),
                 Some(_) | None => break,
             };
         }
@@ -68,19 +83,23 @@ impl Multicast {
         group
     }
 
-    /// The view of a node, as far as known.
+    /// Returns the last known view of a node.
     pub(crate) fn view_of(&self, node: NodeId) -> ViewId {
         self.peers.get(&node).map_or(self.view.id, |peer| peer.view)
     }
 
-    /// Learns about restarts. If this node itself is known with a later start, then its clock was
-    /// set back before a restart, or another process has used its name.
-    pub(crate) fn learn(&mut self, incarnations: &Incarnations, out: &mut Outbox<Self>) {
-        for (node, theirs) in incarnations {
+    /// Merges another crash vector. If it has a later incarnation of this node, then this node's
+    /// clock was set back before a restart, or another process has used its name.
+    pub(crate) fn merge_crash_vector(
+        &mut self,
+        crash_vector: &CrashVector,
+        out: &mut Outbox<Self>,
+    ) {
+        for (node, theirs) in crash_vector {
             if !self.config.nodes.contains(node) {
                 continue;
             }
-            let ours = self.incarnations.entry(*node).or_default();
+            let ours = self.crash_vector.entry(*node).or_default();
             if *ours >= *theirs {
                 continue;
             }
@@ -94,13 +113,13 @@ impl Multicast {
         }
     }
 
-    /// Goes on like a restarted node, because it does not know what the other process has promised
-    /// in its name. What it has delivered stays valid.
+    /// Rejoins like a restarted node, because the promises of the other process are unknown. The
+    /// delivered batches stay valid.
     fn rejoin(&mut self, out: &mut Outbox<Self>) {
         (self.view, self.promised, self.change) = (View::NONE, ViewId::NONE, None);
         self.pending.clear();
         out.notify(Notification::Replaced);
         self.set_phase(Phase::Joining, out);
-        self.reject_unanswered(out);
+        self.reject_unconfirmed(out);
     }
 }

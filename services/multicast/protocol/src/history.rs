@@ -1,63 +1,64 @@
-//! The most recent batches that were delivered.
+//! The most recently delivered batches, for state transfer to a joining node.
 
 use std::collections::VecDeque;
 
-use crate::vocabulary::{Batch, Stamp};
+use crate::messages::{Batch, Timestamp};
 
 /// Delivered batches, without a gap. The oldest are dropped beyond a limit.
 #[derive(Debug)]
 pub struct History {
     batches: VecDeque<Batch>,
-    /// In bytes.
+    /// The total size of the batches, in bytes.
     size: usize,
     limit: usize,
-    /// The last batch before the first one.
-    start: Stamp,
+    /// The timestamp of the last batch that is no longer stored.
+    start: Timestamp,
 }
 
 impl History {
-    /// An empty history that keeps about `limit` bytes.
+    /// Creates an empty history that keeps about `limit` bytes.
     pub fn new(limit: usize) -> Self {
-        Self { batches: VecDeque::new(), size: 0, limit, start: Stamp::ZERO }
+        Self { batches: VecDeque::new(), size: 0, limit, start: Timestamp::ZERO }
     }
 
     /// Adds the next batch.
     pub fn push(&mut self, batch: Batch) {
-        assert!(self.last() < batch.stamp, "{batch:?} after {:?}", self.last());
+        assert!(self.last() < batch.timestamp, "{batch:?} after {:?}", self.last());
         self.size += batch.size();
         self.batches.push_back(batch);
         while self.size > self.limit
             && let Some(oldest) = self.batches.pop_front()
         {
             self.size -= oldest.size();
-            self.start = oldest.stamp;
+            self.start = oldest.timestamp;
         }
     }
 
-    /// Drops everything, and continues after a batch that is missing.
-    pub fn restart(&mut self, after: Stamp) {
+    /// Drops all batches, and continues after a missing one with this timestamp.
+    pub fn reset(&mut self, after: Timestamp) {
         self.batches.clear();
         (self.size, self.start) = (0, after);
     }
 
-    /// The last batch before the first one that is still here.
-    pub fn start(&self) -> Stamp {
+    /// Returns the timestamp of the last batch that is no longer stored.
+    pub fn start(&self) -> Timestamp {
         self.start
     }
 
-    /// The last batch.
-    pub fn last(&self) -> Stamp {
-        self.batches.back().map_or(self.start, |batch| batch.stamp)
+    /// Returns the timestamp of the last batch.
+    pub fn last(&self) -> Timestamp {
+        self.batches.back().map_or(self.start, |batch| batch.timestamp)
     }
 
-    /// Whether this batch is here, or is the last one before them. If neither, it was dropped, or
-    /// was lost in a crash of most nodes.
-    pub fn knows(&self, stamp: Stamp) -> bool {
-        stamp == self.start || self.batches.binary_search_by_key(&stamp, |it| it.stamp).is_ok()
+    /// Whether this batch is stored, or directly precedes the stored ones. Otherwise it was
+    /// dropped, or lost when a majority crashed.
+    pub fn contains(&self, timestamp: Timestamp) -> bool {
+        timestamp == self.start
+            || self.batches.binary_search_by_key(&timestamp, |it| it.timestamp).is_ok()
     }
 
-    /// The batches after this one.
-    pub fn after(&self, stamp: Stamp) -> impl DoubleEndedIterator<Item = &Batch> + Clone {
-        self.batches.range(self.batches.partition_point(|batch| batch.stamp <= stamp)..)
+    /// Returns the batches after this timestamp.
+    pub fn after(&self, timestamp: Timestamp) -> impl DoubleEndedIterator<Item = &Batch> + Clone {
+        self.batches.range(self.batches.partition_point(|batch| batch.timestamp <= timestamp)..)
     }
 }

@@ -1,23 +1,25 @@
-//! Totally ordered multicast: all members deliver the same batches in the same order.
+//! Total order broadcast with virtual synchrony: all members deliver the same batches, and the same
+//! view changes, in the same order.
 //!
-//! Members order batches by Lamport clocks, and deliver one when every member has acknowledged it
-//! and everything before it (`order.rs`): Leslie Lamport, [Time, Clocks, and the Ordering of Events
-//! in a Distributed System](https://doi.org/10.1145/359545.359563), 1978. That alone would stop
-//! when one member crashes, so the members work in views (`views.rs`). A majority agrees on each
-//! new view and on the batches that precede it, as in Barbara Liskov and James Cowling,
-//! [Viewstamped Replication Revisited](https://hdl.handle.net/1721.1/71763), 2012, section 4.2.
+//! Members order batches by Lamport timestamps, and deliver a batch when it is stable: when every
+//! member has acknowledged it and all earlier ones (`order.rs`). See Leslie Lamport, [Time, Clocks,
+//! and the Ordering of Events in a Distributed System](https://doi.org/10.1145/359545.359563),
+//! 1978, "Ordering the Events Totally".
+//! That algorithm blocks when one member crashes, so the members work in views (`view_change.rs`).
+//! A majority agrees on each new view and on the batches that precede it, as in Barbara Liskov and
+//! James Cowling, [Viewstamped Replication Revisited](https://hdl.handle.net/1721.1/71763), 2012,
+//! section 4.2.
 //!
-//! Nothing is on disk. A restarted node has forgotten its promises, so it joins as a new
-//! incarnation, and answers of an earlier incarnation do not count: Ellis Michael and others,
-//! [Recovering Shared Objects Without Stable Storage](https://doi.org/10.4230/LIPIcs.DISC.2017.36),
-//! 2017.
+//! Nothing is on disk. A restarted node has lost its promises, so it joins as a new incarnation,
+//! and replies of an earlier incarnation do not count. See Ellis Michael and others, [Recovering
+//! Shared Objects Without Stable Storage](https://doi.org/10.4230/LIPIcs.DISC.2017.36), 2017.
 //!
 //! # Guarantees
 //!
-//! - All members deliver the same sequence without gaps, and no post twice. What one member has
-//!   delivered, the others deliver, even if that member crashes.
-//! - The posts of an author are delivered in the order in which it sends them, if it waits for each
-//!   one, also when it changes to another member in between.
+//! - Total order: all members deliver the same sequence without gaps, and no post twice.
+//! - Uniform agreement: if one member delivers a batch, the others do, even if that member crashes.
+//! - FIFO order: the posts of an author are delivered in the order in which it sends them, if it
+//!   waits for each one, also when it fails over to another member.
 //! - A node that is not connected to a majority delivers nothing new.
 //!
 //! # Limits
@@ -25,31 +27,31 @@
 //! - While a majority of the nodes has no state, because they crashed and have not joined again,
 //!   the group waits until all nodes can be reached. It then continues from the latest state that
 //!   is left, which may lack the last batches. A new group starts in the same way.
-//! - A node that returns gets the recent history only.
+//! - A node that rejoins receives only the recent history.
 
+mod failure_detector;
 mod history;
+mod messages;
 mod order;
-mod reach;
-mod view;
-mod views;
-mod vocabulary;
+mod status;
+mod view_change;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use protocol::{Input, NodeId, Outbox, Protocol};
 
+use self::failure_detector::{HeartbeatId, PeerState};
 pub use self::history::History;
-use self::reach::Peer;
-use self::view::Receipt;
-pub use self::view::{Shown, State};
-use self::views::{Change, View};
-pub use self::vocabulary::*;
+pub use self::messages::*;
+use self::status::Receipt;
+pub use self::status::{BatchStatus, Status};
+use self::view_change::{View, ViewChange};
 
 /// The largest post, in bytes as [`Post::size`] counts them.
-pub const POST_LIMIT: usize = 32 << 10;
-/// Posts that wait for the next batch.
-const QUEUE_LIMIT: usize = 1024;
+pub const MAX_POST_BYTES: usize = 32 << 10;
+/// The maximum number of posts that wait for the next batch.
+const MAX_QUEUED_POSTS: usize = 1024;
 
 /// The settings of a node.
 #[derive(Clone, Debug)]
@@ -62,9 +64,9 @@ pub struct Config {
     pub incarnation: u64,
     /// The time between two heartbeats.
     pub heartbeat: Duration,
-    /// A node that is silent for this long is removed from the view.
+    /// A node without a heartbeat for this long is suspected, and removed from the view.
     pub suspect_after: Duration,
-    /// The size of the history that a returning node can get, in bytes.
+    /// The size of the history that a rejoining node can receive, in bytes.
     pub history_limit: usize,
 }
 
@@ -74,67 +76,67 @@ pub struct Multicast {
     config: Config,
     phase: Phase,
 
-    /// The latest known incarnations: the crash vector.
-    incarnations: Incarnations,
-    /// What the other nodes have said.
-    peers: BTreeMap<NodeId, Peer>,
-    /// The number of the last heartbeat.
+    /// The latest known incarnation of each node.
+    crash_vector: CrashVector,
+    /// The content of the last heartbeat of each other node.
+    peers: BTreeMap<NodeId, PeerState>,
+    /// The sequence number of the last heartbeat.
     heartbeats: u64,
 
     /// The last view that this node has started.
     view: View,
-    /// The latest view that this node has agreed to. It takes part in no earlier one.
+    /// The latest view that this node has promised to join. It takes part in no earlier one.
     promised: ViewId,
-    /// The greatest number of a view that any node has agreed to, as far as known.
-    greatest_number: u64,
+    /// The highest view number that any node is known to have promised.
+    max_view_number: u64,
     /// The view change that this node leads.
-    change: Option<Change>,
-    /// How long to wait for the current view change.
-    patience: Duration,
+    change: Option<ViewChange>,
+    /// When the current view change times out.
+    view_change_deadline: Duration,
 
-    /// How far each member has received each other one, in this view.
-    heard: BTreeMap<NodeId, Heard>,
-    /// Batches that are not delivered yet, in the total order.
-    pending: BTreeMap<Stamp, Batch>,
-    /// The clock of the last own batch, now and at the last heartbeat.
+    /// The last known acknowledgement vector of each member in this view.
+    acks: BTreeMap<NodeId, AckVector>,
+    /// The hold-back queue: batches that are not delivered yet, in the total order.
+    pending: BTreeMap<Timestamp, Batch>,
+    /// The clock of this node's last batch, now and at the previous heartbeat.
     sent: Clock,
-    sent_before: Clock,
+    sent_at_heartbeat: Clock,
     /// Whether the members wait for an acknowledgement.
     must_acknowledge: bool,
 
     /// Local posts that are in no batch yet.
     queue: VecDeque<Post>,
-    /// Author and number of local posts without an answer.
-    unanswered: BTreeSet<(u64, u64)>,
+    /// Local posts that are neither confirmed nor rejected yet.
+    unconfirmed: BTreeSet<PostId>,
 
     history: History,
-    /// The last delivered post of each recent author, which reveals repetitions.
+    /// The last delivered post of each recent author, to detect duplicates.
     authors: BTreeMap<u64, LastPost>,
-    /// The receipt of recent batches, for observers.
+    /// When recent batches were received, for the Lamport diagram.
     receipts: VecDeque<Receipt>,
 }
 
 impl Multicast {
-    /// A node that has just started.
+    /// Creates a node that has just started.
     pub fn new(config: Config) -> Self {
         let others = config.nodes.iter().filter(|node| **node != config.me);
         Self {
             phase: Phase::Joining,
-            incarnations: BTreeMap::from([(config.me, config.incarnation)]),
-            peers: others.map(|node| (*node, Peer::default())).collect(),
+            crash_vector: BTreeMap::from([(config.me, config.incarnation)]),
+            peers: others.map(|node| (*node, PeerState::default())).collect(),
             heartbeats: 0,
             view: View::NONE,
             promised: ViewId::NONE,
-            greatest_number: 0,
+            max_view_number: 0,
             change: None,
-            patience: Duration::ZERO,
-            heard: BTreeMap::new(),
+            view_change_deadline: Duration::ZERO,
+            acks: BTreeMap::new(),
             pending: BTreeMap::new(),
             sent: Clock::default(),
-            sent_before: Clock::default(),
+            sent_at_heartbeat: Clock::default(),
             must_acknowledge: false,
             queue: VecDeque::new(),
-            unanswered: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
             history: History::new(config.history_limit),
             authors: BTreeMap::new(),
             receipts: VecDeque::new(),
@@ -144,7 +146,7 @@ impl Multicast {
 
     /// When this process started, as the other nodes know it.
     pub fn incarnation(&self) -> u64 {
-        self.incarnations[&self.config.me]
+        self.crash_vector[&self.config.me]
     }
 
     /// The last view that this node has started.
@@ -163,12 +165,12 @@ impl Multicast {
     }
 
     fn send(&mut self, post: Post, out: &mut Outbox<Self>) {
-        let id = (post.author, post.number);
+        let id = post.id();
         if self.was_delivered(id) {
-            out.notify(Notification::Confirmed(id.0, id.1));
-        } else if self.queue.len() >= QUEUE_LIMIT || post.size() > POST_LIMIT {
-            out.notify(Notification::Rejected(id.0, id.1));
-        } else if self.unanswered.insert(id) {
+            out.notify(Notification::Confirmed(id));
+        } else if self.queue.len() >= MAX_QUEUED_POSTS || post.size() > MAX_POST_BYTES {
+            out.notify(Notification::Rejected(id));
+        } else if self.unconfirmed.insert(id) {
             self.queue.push_back(post);
             out.arm(Timer::Flush, Duration::ZERO);
         }
@@ -177,32 +179,32 @@ impl Multicast {
     fn set_phase(&mut self, phase: Phase, out: &mut Outbox<Self>) {
         if self.phase != phase {
             self.phase = phase;
-            out.notify(Notification::Changed(phase));
+            out.notify(Notification::PhaseChanged(phase));
         }
     }
 
-    /// Sends a heartbeat to all nodes.
-    fn beat(&mut self, now: Duration, out: &mut Outbox<Self>) {
-        self.consider(now, out);
+    /// Checks the view, and sends a heartbeat to all nodes.
+    fn on_heartbeat_timer(&mut self, now: Duration, out: &mut Outbox<Self>) {
+        self.check_view(now, out);
         if self.phase != Phase::Member {
-            self.reject_unanswered(out);
+            self.reject_unconfirmed(out);
         }
         self.send_heartbeats(now, out);
-        self.sent_before = self.sent;
+        self.sent_at_heartbeat = self.sent;
         out.arm(Timer::Heartbeat, self.config.heartbeat);
     }
 
     fn send_heartbeats(&mut self, now: Duration, out: &mut Outbox<Self>) {
         self.heartbeats += 1;
-        let hears = self.heard_recently(now).collect::<BTreeSet<_>>();
+        let receives_from = self.alive_peers(now).collect::<BTreeSet<_>>();
         for node in self.peers.keys() {
             let heartbeat = Heartbeat {
-                number: self.heartbeats,
-                incarnations: self.incarnations.clone(),
-                hears: hears.clone(),
+                sequence: self.heartbeats,
+                crash_vector: self.crash_vector.clone(),
+                receives_from: receives_from.clone(),
                 view: self.view.id,
                 promised: self.promised,
-                packet: self.repeat_for(*node),
+                packet: self.retransmission_for(*node),
             };
             out.send(*node, Message::Heartbeat(heartbeat));
         }
@@ -215,25 +217,25 @@ impl Multicast {
         heartbeat: Heartbeat,
         out: &mut Outbox<Self>,
     ) {
-        let Some(incarnation) = heartbeat.incarnations.get(&from).copied() else { return };
-        let latest = (incarnation, heartbeat.number);
-        if Some(&incarnation) < self.incarnations.get(&from) || latest <= self.peers[&from].latest {
-            // It was sent before a crash, or before another one.
+        let Some(incarnation) = heartbeat.crash_vector.get(&from).copied() else { return };
+        let latest = HeartbeatId { incarnation, sequence: heartbeat.sequence };
+        if Some(&incarnation) < self.crash_vector.get(&from) || latest <= self.peers[&from].latest {
+            // The heartbeat is stale: from an earlier incarnation, or reordered.
             return;
         }
-        self.learn(&heartbeat.incarnations, out);
-        self.greatest_number = self.greatest_number.max(heartbeat.promised.number);
-        let was_silent = self.heard_recently(now).all(|node| node != from);
-        let (hears, view) = (heartbeat.hears, heartbeat.view);
-        self.peers.insert(from, Peer { latest, heard_at: Some(now), hears, view });
-        if was_silent {
-            // So that all know at once that this node hears the new one.
+        self.merge_crash_vector(&heartbeat.crash_vector, out);
+        self.max_view_number = self.max_view_number.max(heartbeat.promised.number);
+        let was_suspected = self.alive_peers(now).all(|node| node != from);
+        let (receives_from, view) = (heartbeat.receives_from, heartbeat.view);
+        self.peers.insert(from, PeerState { latest, received_at: Some(now), receives_from, view });
+        if was_suspected {
+            // All nodes learn at once that this one no longer suspects the sender.
             self.send_heartbeats(now, out);
         }
         if let Some(packet) = heartbeat.packet {
             self.on_packet(from, packet, out);
         }
-        self.consider(now, out);
+        self.check_view(now, out);
     }
 }
 
@@ -243,18 +245,18 @@ impl Protocol for Multicast {
     type Request = Request;
     type Notification = Notification;
     type Record = ();
-    type View = State;
+    type View = Status;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         match input {
-            Input::Start | Input::Timeout(Timer::Heartbeat) => self.beat(now, out),
+            Input::Start | Input::Timeout(Timer::Heartbeat) => self.on_heartbeat_timer(now, out),
             Input::Timeout(Timer::Flush) => self.flush(out),
             Input::Request(Request::Send(post)) => self.send(post, out),
             Input::Unreachable(peer) => {
-                self.lose(peer);
-                self.consider(now, out);
+                self.suspect(peer);
+                self.check_view(now, out);
             }
-            // A stranger.
+            // The sender is not in the group.
             Input::Message(from, _) if !self.peers.contains_key(&from) => (),
             Input::Message(from, message) => match message {
                 Message::Heartbeat(heartbeat) => self.on_heartbeat(now, from, heartbeat, out),
@@ -268,7 +270,7 @@ impl Protocol for Multicast {
         }
     }
 
-    fn view(&self) -> State {
-        self.state()
+    fn view(&self) -> Status {
+        self.status()
     }
 }

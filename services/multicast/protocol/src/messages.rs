@@ -1,4 +1,4 @@
-//! The types that members exchange.
+//! The messages between nodes, and the requests and notifications of local clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
@@ -7,19 +7,19 @@ use std::sync::Arc;
 use protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A Lamport clock. The upper half is the time at which the group was founded, in seconds. A group
-/// that is founded again after all members were lost therefore continues with later clocks.
+/// A Lamport clock. The upper 32 bits are the epoch: the time at which the group was formed, in
+/// seconds. A group that forms again after it lost its state therefore has later clocks.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Clock(pub u64);
 
 impl Clock {
-    /// The first clock of a group that is founded at this time, in milliseconds since 1970.
-    pub(crate) fn of_founding(at_ms: u64) -> Self {
+    /// Returns the first clock of a group that forms at this time, in milliseconds since 1970.
+    pub(crate) fn epoch_start(at_ms: u64) -> Self {
         Self((at_ms / 1_000) << 32)
     }
 
-    /// The number of events since the group was founded.
+    /// Returns the number of events in this epoch.
     pub fn count(self) -> u32 {
         self.0 as u32
     }
@@ -31,21 +31,21 @@ impl Debug for Clock {
     }
 }
 
-/// The place of a batch in the total order: its clock, then its sender.
+/// The Lamport timestamp of a batch. The sender breaks ties, so that the order is total.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct Timestamp {
     /// The sender's clock when it sent the batch.
     pub clock: Clock,
     /// The sender.
     pub sender: NodeId,
 }
 
-impl Stamp {
-    /// The stamp before all others.
+impl Timestamp {
+    /// The timestamp before all others.
     pub const ZERO: Self = Self { clock: Clock(0), sender: NodeId(0) };
 }
 
-impl Debug for Stamp {
+impl Debug for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}/{:?}", self.clock, self.sender)
     }
@@ -56,16 +56,36 @@ impl Debug for Stamp {
 pub struct Post {
     /// A random number that identifies the author.
     pub author: u64,
-    /// Increases with each post of the author. A post whose number is not greater than that of an
-    /// earlier one is a repetition, and is not delivered.
-    pub number: u64,
-    /// The author's name, for people.
+    /// Increases with each post of the author. A post whose sequence number is not greater than
+    /// that of an earlier one is a duplicate, and is not delivered.
+    pub sequence: u64,
+    /// The author's display name.
     pub name: String,
     /// The texts.
     pub texts: Vec<String>,
 }
 
+/// Identifies a [`Post`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PostId {
+    /// The author of the post.
+    pub author: u64,
+    /// The sequence number of the post.
+    pub sequence: u64,
+}
+
+impl Debug for PostId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}#{}", self.author, self.sequence)
+    }
+}
+
 impl Post {
+    /// Returns the id of the post.
+    pub fn id(&self) -> PostId {
+        PostId { author: self.author, sequence: self.sequence }
+    }
+
     /// The approximate size in bytes.
     pub fn size(&self) -> usize {
         64 + self.name.len() + self.texts.iter().map(|text| 32 + text.len()).sum::<usize>()
@@ -74,7 +94,7 @@ impl Post {
 
 impl Debug for Post {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}#{} {}", self.name, self.number, self.texts.join("|"))
+        write!(f, "{}#{} {}", self.name, self.sequence, self.texts.join("|"))
     }
 }
 
@@ -82,8 +102,8 @@ impl Debug for Post {
 /// of Lamport's paper.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// Its place in the total order.
-    pub stamp: Stamp,
+    /// Its position in the total order.
+    pub timestamp: Timestamp,
     /// The posts. They are shared, because a batch is sent to several members.
     pub posts: Arc<[Post]>,
     /// The members of the new view, if this announces one.
@@ -99,7 +119,7 @@ impl Batch {
 
 impl Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.stamp)?;
+        write!(f, "{:?}", self.timestamp)?;
         match self.members.is_empty() {
             true => write!(f, " {:?}", self.posts),
             false => write!(f, " members {:?}", self.members),
@@ -129,13 +149,13 @@ impl Debug for ViewId {
     }
 }
 
-/// The latest known incarnation of each node: the crash vector of Michael and others. An
-/// incarnation is the time at which a process started, in milliseconds since 1970.
-pub type Incarnations = BTreeMap<NodeId, u64>;
+/// The latest known incarnation of each node (Michael and others). An incarnation is the time at
+/// which a process started, in milliseconds since 1970.
+pub type CrashVector = BTreeMap<NodeId, u64>;
 
-/// How far a member has received each other one: all batches up to this clock. Its own entry is its
-/// own clock.
-pub type Heard = BTreeMap<NodeId, Clock>;
+/// A member's acknowledgements: for each sender, the clock up to which it has received all batches.
+/// Its own entry is its own clock.
+pub type AckVector = BTreeMap<NodeId, Clock>;
 
 /// A message between nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -144,28 +164,28 @@ pub enum Message {
     Heartbeat(Heartbeat),
     /// Sent to all members of a view.
     Packet(Packet),
-    /// A leader asks for agreement to a new view.
+    /// A leader proposes a new view.
     StartViewChange(StartViewChange),
-    /// The answer to [`Message::StartViewChange`].
+    /// The reply to [`Message::StartViewChange`].
     DoViewChange(DoViewChange),
     /// The new view.
     StartView(StartView),
 }
 
-/// Says that a node is alive, and what it knows.
+/// Shows that a node is alive, and carries its state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Increases with each heartbeat, because a late one says what is no longer true.
-    pub number: u64,
+    /// Increases with each heartbeat, so that the receiver can drop reordered ones.
+    pub sequence: u64,
     /// The latest known incarnations, including that of the sender.
-    pub incarnations: Incarnations,
+    pub crash_vector: CrashVector,
     /// The nodes from which the sender receives heartbeats.
-    pub hears: BTreeSet<NodeId>,
+    pub receives_from: BTreeSet<NodeId>,
     /// The sender's view.
     pub view: ViewId,
-    /// The latest view that the sender has agreed to.
+    /// The latest view that the sender has promised to join.
     pub promised: ViewId,
-    /// Repeats what the receiver may have missed, if both are in one view.
+    /// Retransmits what the receiver may have missed, if both are in the same view.
     pub packet: Option<Packet>,
 }
 
@@ -176,34 +196,34 @@ pub struct Packet {
     pub view: ViewId,
     /// The packet contains all batches that the sender has sent after this clock.
     pub after: Clock,
-    /// How far the sender has received each member.
-    pub heard: Heard,
+    /// The sender's acknowledgements.
+    pub acks: AckVector,
     /// The batches, in order.
     pub batches: Vec<Batch>,
 }
 
-/// Asks a node to agree to a view: to leave all earlier ones, and to tell its state.
+/// Proposes a view. The receiver leaves all earlier views and replies with its state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StartViewChange {
     /// The proposed view.
     pub view: ViewId,
     /// The latest known incarnations. Those of the members of the new view must be the same.
-    pub incarnations: Incarnations,
+    pub crash_vector: CrashVector,
 }
 
-/// The state of a node that agrees to a view.
+/// The state of a node that promises to join a view.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DoViewChange {
     /// The proposed view.
     pub view: ViewId,
     /// The latest known incarnations, including that of the sender.
-    pub incarnations: Incarnations,
+    pub crash_vector: CrashVector,
     /// The last view that the sender has started.
     pub last_normal: ViewId,
     /// The sender's clock.
     pub clock: Clock,
     /// The last batch that the sender has delivered.
-    pub delivered: Stamp,
+    pub delivered: Timestamp,
     /// The batches that the sender has received and not delivered.
     pub pending: Vec<Batch>,
 }
@@ -219,8 +239,8 @@ pub struct StartView {
     pub previous: ViewId,
     /// All batches of this view have later clocks.
     pub clock: Clock,
-    /// `history` follows on this batch.
-    pub after: Stamp,
+    /// The timestamp of the batch that precedes `history`.
+    pub after: Timestamp,
     /// Delivered batches that the receiver lacks.
     pub history: Vec<Batch>,
     /// The batches to deliver next.
@@ -232,16 +252,16 @@ pub struct StartView {
 /// The last delivered post of an author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastPost {
-    /// Its number.
-    pub number: u64,
+    /// Its sequence number.
+    pub sequence: u64,
     /// The batch that contained it.
-    pub stamp: Stamp,
+    pub timestamp: Timestamp,
 }
 
 /// The timers of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Sends heartbeats, and repeats what may have been lost.
+    /// Sends heartbeats, and retransmits what may have been lost.
     Heartbeat,
     /// Sends everything that has accumulated during a step of the driver.
     Flush,
@@ -257,28 +277,28 @@ pub enum Request {
 /// A notification for the local process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notification {
-    /// The next batch in the total order. Repeated posts have been removed, so it may be empty.
+    /// The next batch in the total order. Duplicate posts are removed, so it may be empty.
     Delivered(Batch),
-    /// This node was away for too long and cannot get the batches up to this one.
-    Skipped(Stamp),
-    /// This post of an author was delivered.
-    Confirmed(u64, u64),
-    /// This post of an author may be lost. It is safe to send it again, also through another node.
-    Rejected(u64, u64),
-    /// The node has another state.
-    Changed(Phase),
+    /// The batches up to this one are skipped, because the leader's history no longer has them.
+    Skipped(Timestamp),
+    /// This local post was delivered.
+    Confirmed(PostId),
+    /// This local post may be lost. It is safe to retry it, also through another node.
+    Rejected(PostId),
+    /// The membership state has changed.
+    PhaseChanged(Phase),
     /// Another process has run as the same node. This one has left its view, and joins again.
     Replaced,
 }
 
-/// Whether a node takes part.
+/// The membership state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// It waits for a view with itself.
+    /// The node waits for a view that includes it.
     Joining,
-    /// It sends and delivers.
+    /// The node sends and delivers batches.
     Member,
-    /// It has stopped, because it cannot reach a majority.
-    CutOff,
+    /// The node has stopped delivering, because it cannot reach a majority.
+    NoQuorum,
 }

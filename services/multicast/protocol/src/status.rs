@@ -1,4 +1,4 @@
-//! What observers see of a node.
+//! The status of a node that the console and `ensemble multicast members` show.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,26 +6,26 @@ use protocol::NodeId;
 use serde::Serialize;
 
 use crate::Multicast;
-use crate::vocabulary::{Batch, Phase, Stamp};
+use crate::messages::{Batch, Phase, Timestamp};
 
-/// How many delivered batches, and how many others, observers see.
-const SHOWN: usize = 16;
-/// Receipts that are remembered.
-const RECEIPT_LIMIT: usize = 4 * SHOWN;
-/// The length of a shown text, in characters.
-const TEXT_LIMIT: usize = 80;
+/// The maximum number of delivered batches in a status, and of pending ones.
+const MAX_BATCHES: usize = 16;
+/// The maximum number of stored receipts.
+const MAX_RECEIPTS: usize = 4 * MAX_BATCHES;
+/// The maximum length of a text in a status, in characters.
+const MAX_TEXT_CHARS: usize = 80;
 
 /// The time at which a batch arrived, on this node's clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Receipt {
-    stamp: Stamp,
+    timestamp: Timestamp,
     clock: u32,
 }
 
 /// The state of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct State {
-    /// Whether it takes part.
+pub struct Status {
+    /// The membership state of the node.
     pub phase: Phase,
     /// The number of nodes, whether they are members or not.
     pub nodes: usize,
@@ -35,24 +35,24 @@ pub struct State {
     pub members: BTreeSet<NodeId>,
     /// Its Lamport clock.
     pub clock: u32,
-    /// How far it has received each member.
-    pub heard: BTreeMap<NodeId, u32>,
+    /// Its acknowledgement vector.
+    pub acks: BTreeMap<NodeId, u32>,
     /// The number of batches that are not delivered yet.
     pub pending: usize,
     /// The latest delivered batches and the first pending ones, in order.
-    pub batches: Vec<Shown>,
+    pub batches: Vec<BatchStatus>,
 }
 
-/// A batch in a [`State`].
+/// A batch in a [`Status`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Shown {
-    /// When the group was founded, in seconds since 1970. Clocks count from there.
-    pub founded: u32,
+pub struct BatchStatus {
+    /// The epoch of the clock: when the group was formed, in seconds since 1970.
+    pub epoch: u32,
     /// The sender's clock when it sent the batch.
     pub clock: u32,
     /// The sender.
     pub sender: NodeId,
-    /// The node's clock when it received the batch, if it is remembered.
+    /// The node's clock when it received the batch, if the receipt is still stored.
     pub received: Option<u32>,
     /// Whether the node has delivered it.
     pub delivered: bool,
@@ -65,46 +65,47 @@ pub struct Shown {
 }
 
 impl Multicast {
-    pub(crate) fn note_receipt(&mut self, stamp: Stamp) {
-        if self.receipts.len() >= RECEIPT_LIMIT {
+    pub(crate) fn record_receipt(&mut self, timestamp: Timestamp) {
+        if self.receipts.len() >= MAX_RECEIPTS {
             self.receipts.pop_front();
         }
-        self.receipts.push_back(Receipt { stamp, clock: self.clock().count() });
+        self.receipts.push_back(Receipt { timestamp, clock: self.clock().count() });
     }
 
-    pub(crate) fn state(&self) -> State {
-        let delivered = self.history.after(Stamp::ZERO).rev().take(SHOWN).collect::<Vec<_>>();
+    pub(crate) fn status(&self) -> Status {
+        let delivered =
+            self.history.after(Timestamp::ZERO).rev().take(MAX_BATCHES).collect::<Vec<_>>();
         let delivered = delivered.into_iter().rev();
-        let pending = self.pending.values().take(SHOWN);
-        let heard = self.heard.get(&self.config.me).into_iter().flatten();
-        State {
+        let pending = self.pending.values().take(MAX_BATCHES);
+        let acks = self.acks.get(&self.config.me).into_iter().flatten();
+        Status {
             phase: self.phase,
             nodes: self.config.nodes.len(),
             view: self.view.id.number,
             members: self.view.members.clone(),
             clock: self.clock().count(),
-            heard: heard.map(|(node, clock)| (*node, clock.count())).collect(),
+            acks: acks.map(|(node, clock)| (*node, clock.count())).collect(),
             pending: self.pending.len(),
             batches: delivered
-                .map(|batch| self.show(batch, true))
-                .chain(pending.map(|batch| self.show(batch, false)))
+                .map(|batch| self.batch_status(batch, true))
+                .chain(pending.map(|batch| self.batch_status(batch, false)))
                 .collect(),
         }
     }
 
-    fn show(&self, batch: &Batch, delivered: bool) -> Shown {
-        let Stamp { clock, sender } = batch.stamp;
-        let receipt = self.receipts.iter().find(|receipt| receipt.stamp == batch.stamp);
-        let texts = batch.posts.iter().flat_map(|post| &post.texts).take(SHOWN);
+    fn batch_status(&self, batch: &Batch, delivered: bool) -> BatchStatus {
+        let Timestamp { clock, sender } = batch.timestamp;
+        let receipt = self.receipts.iter().find(|receipt| receipt.timestamp == batch.timestamp);
+        let texts = batch.posts.iter().flat_map(|post| &post.texts).take(MAX_BATCHES);
         let text = texts.map(String::as_str).collect::<Vec<_>>().join("\n");
-        Shown {
-            founded: (clock.0 >> 32) as u32,
+        BatchStatus {
+            epoch: (clock.0 >> 32) as u32,
             clock: clock.count(),
             sender,
             received: receipt.map(|receipt| receipt.clock),
             delivered,
             name: batch.posts.first().map(|post| post.name.clone()).unwrap_or_default(),
-            text: text.chars().take(TEXT_LIMIT).collect(),
+            text: text.chars().take(MAX_TEXT_CHARS).collect(),
             members: batch.members.clone(),
         }
     }

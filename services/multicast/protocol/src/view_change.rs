@@ -1,12 +1,13 @@
-//! Views: which nodes are members, and with which state they begin.
+//! The view change: decides which nodes are members, and with which state they begin.
 //!
-//! A leader asks all nodes that it can reach to agree to a new view (`StartViewChange`). They stop
-//! working in earlier views and answer with their state (`DoViewChange`). With the answers of a
+//! A leader proposes a new view to all nodes that it can reach (`StartViewChange`). They promise to
+//! ignore earlier views and reply with their state (`DoViewChange`). With the replies of a
 //! majority, the leader starts the view with the latest of these states (`StartView`). Any two
-//! majorities share a node, so a batch that every member of a view had is in that state.
+//! majorities intersect, so a batch that every member of a view had is in that state.
 //!
-//! Differences to the paper: every node can become the leader, the members are those that answer
-//! instead of a fixed set, and a lost message is not repeated but leads to another view change.
+//! Differences from *Viewstamped Replication Revisited*, section 4.2: any node can become the
+//! leader, the members are the nodes that reply instead of a fixed set, and a lost message is not
+//! retransmitted but leads to another view change.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,15 +16,15 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox};
 
 use crate::Multicast;
-use crate::vocabulary::{
-    Batch, Clock, DoViewChange, Incarnations, Message, Notification, Phase, Stamp, StartView,
-    StartViewChange, Timer, ViewId,
+use crate::messages::{
+    Batch, Clock, CrashVector, DoViewChange, Message, Notification, Phase, StartView,
+    StartViewChange, Timer, Timestamp, ViewId,
 };
 
-/// How many heartbeats a view change may take before another one begins.
-const PATIENCE: u32 = 3;
+/// The timeout of a view change, in heartbeat intervals.
+const VIEW_CHANGE_HEARTBEATS: u32 = 3;
 
-/// The members that work together.
+/// A view: the agreed set of members.
 #[derive(Debug)]
 pub(crate) struct View {
     pub(crate) id: ViewId,
@@ -39,18 +40,18 @@ impl View {
 
 /// A view change that this node leads.
 #[derive(Debug)]
-pub(crate) struct Change {
-    /// The nodes that were asked.
+pub(crate) struct ViewChange {
+    /// The nodes to which the view was proposed.
     group: BTreeSet<NodeId>,
-    /// The incarnations that all answering nodes know.
-    incarnations: Incarnations,
-    /// The answers.
+    /// The leader's crash vector when it proposed the view.
+    crash_vector: CrashVector,
+    /// The replies.
     states: BTreeMap<NodeId, DoViewChange>,
 }
 
 impl Multicast {
-    /// Whether nodes with these views can start another one: a majority with state, because any
-    /// two majorities share a node, or all nodes, because nothing is left that they do not know.
+    /// Whether nodes with these views can start another one. That takes a majority with state,
+    /// because any two majorities intersect, or all nodes, because then no other state exists.
     fn is_quorum(&self, views: impl Iterator<Item = ViewId>) -> bool {
         let (mut nodes, mut with_state) = (0, 0);
         for view in views {
@@ -64,22 +65,22 @@ impl Multicast {
         nodes > self.config.nodes.len() / 2
     }
 
-    /// Begins a view change if one is needed and this node is the one to lead it: the one with the
-    /// latest view, and of several the first.
-    pub(crate) fn consider(&mut self, now: Duration, out: &mut Outbox<Self>) {
+    /// Starts a view change if one is needed and this node is the leader: the node with the latest
+    /// view, and among those the one with the lowest id.
+    pub(crate) fn check_view(&mut self, now: Duration, out: &mut Outbox<Self>) {
         let group = self.reachable(now);
         let has_quorum = self.is_quorum(group.iter().map(|node| self.view_of(*node)));
         let leader = group.iter().max_by_key(|node| (self.view_of(**node), Reverse(**node)));
         let leader = *leader.expect("this node is in the group");
-        let is_late = now >= self.patience;
+        let is_timed_out = now >= self.view_change_deadline;
         if !has_quorum {
-            let phase = if self.view.id == ViewId::NONE { Phase::Joining } else { Phase::CutOff };
+            let phase = if self.view.id == ViewId::NONE { Phase::Joining } else { Phase::NoQuorum };
             self.set_phase(phase, out);
             return;
         }
         if self.is_active() && self.view_of(leader) == self.view.id {
             self.set_phase(Phase::Member, out);
-        } else if is_late {
+        } else if is_timed_out {
             self.set_phase(Phase::Joining, out);
         }
         if leader != self.config.me {
@@ -92,12 +93,12 @@ impl Multicast {
             None if self.is_active() => members.is_subset(&group) && !have_started,
             None => group.contains(&self.promised.leader),
         };
-        let is_settled = self.is_active() && have_started && *members == group;
-        if is_settled || is_under_way && !is_late {
+        let is_current = self.is_active() && have_started && *members == group;
+        if is_current || is_under_way && !is_timed_out {
             return;
         }
-        let required = if is_late { BTreeSet::new() } else { group.clone() };
-        if !self.conclude(now, &required, out) {
+        let required = if is_timed_out { BTreeSet::new() } else { group.clone() };
+        if !self.try_start_view(now, &required, out) {
             self.start_view_change(now, group, out);
         }
     }
@@ -108,31 +109,31 @@ impl Multicast {
         group: BTreeSet<NodeId>,
         out: &mut Outbox<Self>,
     ) {
-        let (me, incarnations) = (self.config.me, self.incarnations.clone());
-        let number = self.greatest_number + 1;
+        let (me, crash_vector) = (self.config.me, self.crash_vector.clone());
+        let number = self.max_view_number + 1;
         let view = ViewId { number, leader: me, incarnation: self.incarnation() };
         self.promise(now, view);
-        let message = StartViewChange { view, incarnations: incarnations.clone() };
+        let message = StartViewChange { view, crash_vector: crash_vector.clone() };
         for node in group.iter().filter(|node| **node != me) {
             out.send(*node, Message::StartViewChange(message.clone()));
         }
         let states = BTreeMap::from([(me, self.view_change_state())]);
-        self.change = Some(Change { group: group.clone(), incarnations, states });
-        self.conclude(now, &group, out);
+        self.change = Some(ViewChange { group: group.clone(), crash_vector, states });
+        self.try_start_view(now, &group, out);
     }
 
-    /// Leaves all earlier views.
+    /// Promises to take part in no view before this one.
     fn promise(&mut self, now: Duration, view: ViewId) {
         self.promised = view;
-        self.greatest_number = self.greatest_number.max(view.number);
+        self.max_view_number = self.max_view_number.max(view.number);
         self.change = None;
-        self.patience = now + self.config.heartbeat * PATIENCE;
+        self.view_change_deadline = now + self.config.heartbeat * VIEW_CHANGE_HEARTBEATS;
     }
 
     fn view_change_state(&self) -> DoViewChange {
         DoViewChange {
             view: self.promised,
-            incarnations: self.incarnations.clone(),
+            crash_vector: self.crash_vector.clone(),
             last_normal: self.view.id,
             clock: self.clock(),
             delivered: self.history.last(),
@@ -147,7 +148,7 @@ impl Multicast {
         change: StartViewChange,
         out: &mut Outbox<Self>,
     ) {
-        self.learn(&change.incarnations, out);
+        self.merge_crash_vector(&change.crash_vector, out);
         if change.view > self.promised {
             self.promise(now, change.view);
             out.send(from, Message::DoViewChange(self.view_change_state()));
@@ -161,7 +162,7 @@ impl Multicast {
         state: DoViewChange,
         out: &mut Outbox<Self>,
     ) {
-        self.learn(&state.incarnations, out);
+        self.merge_crash_vector(&state.crash_vector, out);
         if let Some(change) = &mut self.change
             && state.view == self.promised
         {
@@ -170,23 +171,24 @@ impl Multicast {
             }
             change.states.insert(from, state);
             let group = change.group.clone();
-            self.conclude(now, &group, out);
+            self.try_start_view(now, &group, out);
         }
     }
 
-    /// Starts the new view if the `required` nodes and a quorum have answered.
-    fn conclude(
+    /// Starts the new view if the `required` nodes and a quorum have replied.
+    fn try_start_view(
         &mut self,
         now: Duration,
         required: &BTreeSet<NodeId>,
         out: &mut Outbox<Self>,
     ) -> bool {
         let Some(change) = &self.change else { return false };
-        // A node that has crashed since its answer has forgotten it. A majority must know that.
+        // A node that has crashed since its reply has lost its promise, so the reply does not
+        // count: the quorum must be crash-consistent (Michael and others).
         let is_valid = |node: &NodeId, state: &DoViewChange| {
-            let incarnation = state.incarnations.get(node);
-            incarnation == change.incarnations.get(node)
-                && incarnation == self.incarnations.get(node)
+            let incarnation = state.crash_vector.get(node);
+            incarnation == change.crash_vector.get(node)
+                && incarnation == self.crash_vector.get(node)
         };
         let states = change.states.iter().filter(|(node, state)| is_valid(node, state));
         let members = states.clone().map(|(node, _)| *node).collect::<BTreeSet<_>>();
@@ -196,19 +198,21 @@ impl Multicast {
         if !required.is_subset(&members) || !self.is_quorum(views()) || !is_latest {
             return false;
         }
-        let is_continued = self.is_majority(views().filter(|view| *view != ViewId::NONE).count());
+        let has_majority_with_state =
+            self.is_majority(views().filter(|view| *view != ViewId::NONE).count());
         let change = self.change.take().expect("checked above");
         let mut states = change.states;
         states.retain(|node, _| members.contains(node));
         self.merge(&states, out);
 
         let last = states.values().map(|state| state.clock).max().unwrap_or_default();
-        let founded = self.incarnations.values().max().copied().unwrap_or_default();
-        let first = if is_continued { last } else { last.max(Clock::of_founding(founded)) };
+        let epoch = self.crash_vector.values().max().copied().unwrap_or_default();
+        let first =
+            if has_majority_with_state { last } else { last.max(Clock::epoch_start(epoch)) };
         let (clock, sender) = (Clock(first.0 + 1), self.config.me);
-        let stamp = Stamp { clock, sender };
-        let batch = Batch { stamp, posts: [].into(), members: members.clone() };
-        self.pending.insert(stamp, batch);
+        let timestamp = Timestamp { clock, sender };
+        let batch = Batch { timestamp, posts: [].into(), members: members.clone() };
+        self.pending.insert(timestamp, batch);
         let mut own = None;
         for (node, state) in states {
             let start = StartView {
@@ -236,13 +240,17 @@ impl Multicast {
     fn merge(&mut self, states: &BTreeMap<NodeId, DoViewChange>, out: &mut Outbox<Self>) {
         for state in states.values().filter(|state| state.last_normal == self.view.id) {
             for batch in &state.pending {
-                if batch.stamp > self.history.last() {
-                    self.pending.entry(batch.stamp).or_insert_with(|| batch.clone());
+                if batch.timestamp > self.history.last() {
+                    self.pending.entry(batch.timestamp).or_insert_with(|| batch.clone());
                 }
             }
         }
         let delivered = states.values().map(|state| state.delivered).max();
-        while self.pending.first_key_value().is_some_and(|(stamp, _)| Some(*stamp) <= delivered) {
+        while self
+            .pending
+            .first_key_value()
+            .is_some_and(|(timestamp, _)| Some(*timestamp) <= delivered)
+        {
             self.deliver_first(out);
         }
     }
@@ -257,33 +265,33 @@ impl Multicast {
             return;
         }
         if self.history.last() < start.after {
-            self.history.restart(start.after);
+            self.history.reset(start.after);
             out.notify(Notification::Skipped(start.after));
         }
         for batch in start.history {
-            if self.history.last() < batch.stamp {
+            if self.history.last() < batch.timestamp {
                 self.history.push(batch.clone());
                 out.notify(Notification::Delivered(batch));
             }
         }
         self.authors = start.authors;
-        for post in self.unanswered.clone() {
+        for post in self.unconfirmed.clone() {
             if self.was_delivered(post) {
                 self.confirm(post, out);
             }
         }
         if start.previous != self.view.id {
             // The batches that this node sent in its earlier view may be lost.
-            self.reject_unanswered(out);
+            self.reject_unconfirmed(out);
         }
-        let pending = start.pending.into_iter().map(|batch| (batch.stamp, batch));
-        self.pending = pending.filter(|(stamp, _)| self.history.last() < *stamp).collect();
-        let heard = start.members.iter().map(|member| (*member, start.clock)).collect();
-        self.heard = BTreeMap::from([(self.config.me, heard)]);
-        (self.sent, self.sent_before) = (start.clock, start.clock);
+        let pending = start.pending.into_iter().map(|batch| (batch.timestamp, batch));
+        self.pending = pending.filter(|(timestamp, _)| self.history.last() < *timestamp).collect();
+        let acks = start.members.iter().map(|member| (*member, start.clock)).collect();
+        self.acks = BTreeMap::from([(self.config.me, acks)]);
+        (self.sent, self.sent_at_heartbeat) = (start.clock, start.clock);
         self.view = View { id: start.view, members: start.members, clock: start.clock };
         self.change = None;
-        self.patience = now + self.config.heartbeat * PATIENCE;
+        self.view_change_deadline = now + self.config.heartbeat * VIEW_CHANGE_HEARTBEATS;
         self.must_acknowledge = true;
         out.arm(Timer::Flush, Duration::ZERO);
         self.set_phase(Phase::Member, out);

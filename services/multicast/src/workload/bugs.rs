@@ -1,11 +1,11 @@
-//! The rules of the ordered multicast that `ensemble test multicast --bug NAME` breaks in the
-//! simulator.
+//! The bugs that `ensemble test multicast --bug NAME` injects in the simulator.
 
 use std::time::Duration;
 
 use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
 use multicast_protocol::{
-    Clock, Config, Message, Multicast, Notification, Packet, Phase, Post, Request, Stamp,
+    Clock, Config, Message, Multicast, Notification, Packet, Phase, Post, PostId, Request,
+    Timestamp,
 };
 use protocol::{Input, NodeId, RequestId};
 use rand::rngs::StdRng;
@@ -28,8 +28,10 @@ pub(super) static BUGS: &[InjectedBug] = &[
     },
     InjectedBug {
         name: "ignore-latest-state",
-        about: "A node that was cut off leads the next view, although others have newer texts",
-        run: |seed| simulate::<Group>(seed, Mutation { input: age_others, ..Mutation::default() }),
+        about: "A node that was partitioned leads the next view, although others have newer texts",
+        run: |seed| {
+            simulate::<Group>(seed, Mutation { input: hide_later_views, ..Mutation::default() })
+        },
     },
 ];
 
@@ -43,10 +45,10 @@ fn packet(input: &mut Input<Multicast>) -> Option<(NodeId, &mut Packet)> {
     Some((*from, heartbeat.packet.as_mut()?))
 }
 
-/// Lets each node claim that it has received everything from the others.
+/// Makes each node acknowledge all batches of the others, received or not.
 fn deliver_early(_: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
     if let Some((from, packet)) = packet(&mut input) {
-        let others = packet.heard.iter_mut().filter(|(node, _)| **node != from);
+        let others = packet.acks.iter_mut().filter(|(node, _)| **node != from);
         others.for_each(|(_, clock)| *clock = Clock(u64::MAX));
     }
     Some(input)
@@ -59,8 +61,8 @@ fn forget_pending(_: &Multicast, mut input: Input<Multicast>) -> Option<Input<Mu
     Some(input)
 }
 
-/// Lets others appear to have no later state than this node.
-fn age_others(node: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
+/// Makes the other nodes appear to have no later view than this one.
+fn hide_later_views(node: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
     if let Input::Message(_, message) = &mut input {
         if let Message::Heartbeat(heartbeat) = message {
             heartbeat.view = heartbeat.view.min(node.view_id());
@@ -78,7 +80,7 @@ struct Group;
 impl Model for Group {
     type Protocol = Multicast;
 
-    /// Cuts are enough to show the flaws. Crashes of a majority would lose texts.
+    /// Partitions are enough to expose the bugs. Crashes of a majority would lose texts.
     const CRASH_INTERVAL: Duration = Duration::from_secs(3_600);
     const REST: Duration = Duration::from_secs(2);
 
@@ -98,26 +100,26 @@ impl Model for Group {
         let RequestId(author) = request_id;
         let text = format!("{author}.1");
         let input = json!({ "text": text });
-        let post = Post { author, number: 1, name: String::new(), texts: vec![text] };
+        let post = Post { author, sequence: 1, name: String::new(), texts: vec![text] };
         ("send", input, Request::Send(post))
     }
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
-        if let Notification::Confirmed(author, _) = notification {
+        if let Notification::Confirmed(PostId { author, .. }) = notification {
             return Some((RequestId(*author), Outcome::Answered(json!("delivered"))));
         }
-        let Notification::Rejected(author, _) = notification else { return None };
+        let Notification::Rejected(PostId { author, .. }) = notification else { return None };
         Some((RequestId(*author), Outcome::Unknown("the group has changed".to_owned())))
     }
 
     fn read(&self, node: NodeId, multicast: &Multicast) -> Vec<(&'static str, Value, Value)> {
-        let posts = multicast.history().after(Stamp::ZERO).flat_map(|batch| batch.posts.iter());
+        let posts = multicast.history().after(Timestamp::ZERO).flat_map(|batch| batch.posts.iter());
         let texts = posts.flat_map(|post| &post.texts);
         texts.map(|text| ("read", json!({ "node": node.to_string() }), json!(text))).collect()
     }
 
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
-        if let Notification::Changed(Phase::CutOff) = notification {
+        if let Notification::PhaseChanged(Phase::NoQuorum) = notification {
             return Some(format!("{node} cannot reach a majority, and stops"));
         }
         let Notification::Delivered(batch) = notification else { return None };
@@ -134,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn judge_finds_every_flaw_and_nothing_else() {
+    fn checkers_find_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
             simulate::<Group>(seed, Mutation::default())
         });

@@ -1,4 +1,4 @@
-//! Clients that take a lock and release it: each as the documentation of its server says.
+//! Clients that acquire and release a lock, each in the way that its server documents.
 
 use std::net::SocketAddr;
 
@@ -10,18 +10,18 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
 /// A client with a connection of its own.
-pub(crate) enum Locker {
-    Ours(Ours),
+pub(crate) enum LockClient {
+    Ring(Ring),
     Redis(Redis),
 }
 
-impl Locker {
+impl LockClient {
     /// Waits for the lock, and releases it at once.
     pub(crate) async fn lock_and_unlock(&mut self) -> anyhow::Result<()> {
         match self {
-            Self::Ours(client) => {
-                let fence = client.lock().await?;
-                client.unlock(fence).await
+            Self::Ring(client) => {
+                let fencing_token = client.lock().await?;
+                client.unlock(fencing_token).await
             }
             Self::Redis(client) => client.lock_and_unlock().await,
         }
@@ -29,9 +29,9 @@ impl Locker {
 }
 
 /// A client of our ring.
-pub(crate) struct Ours(LockServiceClient<Channel>);
+pub(crate) struct Ring(LockServiceClient<Channel>);
 
-impl Ours {
+impl Ring {
     pub(crate) async fn connect(address: SocketAddr) -> anyhow::Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
         let channel = endpoint.connect().await;
@@ -40,11 +40,11 @@ impl Ours {
     }
 
     pub(crate) async fn lock(&mut self) -> anyhow::Result<u64> {
-        Ok(self.0.lock(pb::LockRequest::default()).await?.into_inner().fence)
+        Ok(self.0.lock(pb::LockRequest::default()).await?.into_inner().fencing_token)
     }
 
-    pub(crate) async fn unlock(&mut self, fence: u64) -> anyhow::Result<()> {
-        self.0.unlock(pb::UnlockRequest { fence }).await?;
+    pub(crate) async fn unlock(&mut self, fencing_token: u64) -> anyhow::Result<()> {
+        self.0.unlock(pb::UnlockRequest { fencing_token }).await?;
         Ok(())
     }
 }
@@ -80,13 +80,13 @@ impl Redis {
         loop {
             match &*self.call(&["SET", "lock", &name, "NX", "PX", "5000"]).await? {
                 "+OK" => break,
-                // Somebody else has the lock.
+                // Another client holds the lock.
                 "$-1" => (),
-                reply => bail!("Redis answers {reply}"),
+                reply => bail!("Redis replied {reply}"),
             }
         }
         let reply = self.call(&["EVAL", UNLOCK, "1", "lock", &name]).await?;
-        ensure!(reply == ":1", "Redis answers {reply}");
+        ensure!(reply == ":1", "Redis replied {reply}");
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Measures the distributed lock: five real nodes, beside Redis with its data on the same disk,
 //! which syncs every write.
 
-mod lockers;
+mod clients;
 mod servers;
 
 use std::path::PathBuf;
@@ -17,13 +17,13 @@ use testing::bench::{self, Options, usage};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use self::lockers::Ours;
+use self::clients::Ring;
 use self::servers::{Kind, NODES, Servers};
 
 /// Measure the distributed lock, and print each figure beside that of Redis
 ///
 /// All servers listen on loopback and end with the benchmark, which removes their data. It fails
-/// only when something cannot be measured, whatever the verdicts.
+/// only when something cannot be measured, not when a goal is missed.
 #[derive(Debug, Parser)]
 struct Cli {
     #[command(flatten)]
@@ -32,7 +32,7 @@ struct Cli {
     #[arg(long, value_name = "FILE", default_value = "redis-server")]
     redis: PathBuf,
     /// Where the servers keep their data, on a real disk
-    #[arg(long, value_name = "FOLDER", default_value = env!("CARGO_TARGET_TMPDIR"))]
+    #[arg(long, value_name = "DIRECTORY", default_value = env!("CARGO_TARGET_TMPDIR"))]
     data: PathBuf,
 }
 
@@ -41,58 +41,66 @@ struct Cli {
 enum Part {
     /// Locks and unlocks per second
     Locks,
-    /// The time from the death of the holder's node to the next lock
-    Deaths,
-    /// The processor time and memory of idle nodes
+    /// The time from the crash of the holder's node to the next lock
+    Failover,
+    /// The CPU time and memory of idle nodes
     Idle,
 }
 
 /// How long and how often everything is measured.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
+struct Schedule {
     rounds: usize,
     round: Duration,
-    deaths: usize,
+    failovers: usize,
     idle: Duration,
 }
 
-const THOROUGH: Pace =
-    Pace { rounds: 5, round: Duration::from_secs(2), deaths: 10, idle: Duration::from_secs(30) };
-const QUICK: Pace =
-    Pace { rounds: 2, round: Duration::from_millis(300), deaths: 2, idle: Duration::from_secs(2) };
+const THOROUGH: Schedule = Schedule {
+    rounds: 5,
+    round: Duration::from_secs(2),
+    failovers: 10,
+    idle: Duration::from_secs(30),
+};
+const QUICK: Schedule = Schedule {
+    rounds: 2,
+    round: Duration::from_millis(300),
+    failovers: 2,
+    idle: Duration::from_secs(2),
+};
 
 /// The deadline of a single lock.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    let pace = if cli.options.quick { QUICK } else { THOROUGH };
+    let schedule = if cli.options.quick { QUICK } else { THOROUGH };
     bench::run(cli.options.measure(async |part| match part {
-        Part::Locks => locks(&cli, pace).await,
-        Part::Deaths => deaths(&cli, pace).await,
-        Part::Idle => idle(&cli, pace).await,
+        Part::Locks => locks(&cli, schedule).await,
+        Part::Failover => failovers(&cli, schedule).await,
+        Part::Idle => idle(&cli, schedule).await,
     }))
 }
 
 /// Clients take turns with one lock as fast as they can. Each is connected to a node of its own.
-async fn locks(cli: &Cli, pace: Pace) -> anyhow::Result<Vec<Section>> {
+async fn locks(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut section = Section::new("lock and unlock", "Redis with synced AOF");
     for clients in [1, 8] {
         let side = async |kind| {
             let servers = Servers::start(cli, kind).await?;
-            contend(&servers, clients, pace.round / 4).await?;
+            contend(&servers, clients, schedule.round / 4).await?;
             let rounds = Rounds::new(&servers.processes);
             anyhow::Ok((servers, rounds))
         };
-        let mut sides = [side(Kind::Ours).await?, side(Kind::Redis).await?];
-        for _ in 0..pace.rounds {
+        let mut sides = [side(Kind::Ring).await?, side(Kind::Redis).await?];
+        for _ in 0..schedule.rounds {
             for (servers, rounds) in &mut sides {
-                rounds.run(contend(servers, clients, pace.round)).await?;
+                rounds.run(contend(servers, clients, schedule.round)).await?;
             }
         }
         let [(_, ours), (_, peer)] = &sides;
         let ratio = Spread::of_ratios(&ours.rates(), &peer.rates());
-        let figure = Figure::new(format!("clients: {clients}"), "a second", ours.rate());
+        let figure = Figure::new(format!("clients: {clients}"), "per second", ours.rate());
         let figure = figure.against(peer.rate()).by_rounds(ratio);
         section.add(figure.goal(Goal::RatioAtLeast(1.0)));
         for (servers, rounds) in &sides {
@@ -107,13 +115,13 @@ async fn locks(cli: &Cli, pace: Pace) -> anyhow::Result<Vec<Section>> {
 async fn contend(servers: &Servers, clients: usize, length: Duration) -> anyhow::Result<Tally> {
     let mut running = JoinSet::new();
     for client in 0..clients {
-        let mut locker = servers.locker(client).await?;
+        let mut lock_client = servers.lock_client(client).await?;
         running.spawn(async move {
             let (started, mut tally) = (Instant::now(), Tally::default());
             while started.elapsed() < length {
-                let begun = Instant::now();
-                match timeout(DEADLINE, locker.lock_and_unlock()).await {
-                    Ok(Ok(())) => tally.answer(begun.elapsed()),
+                let began = Instant::now();
+                match timeout(DEADLINE, lock_client.lock_and_unlock()).await {
+                    Ok(Ok(())) => tally.answer(began.elapsed()),
                     Ok(Err(error)) => tally.fail(format!("{error:#}")).await,
                     Err(_) => tally.fail("no lock in time").await,
                 }
@@ -124,21 +132,21 @@ async fn contend(servers: &Servers, clients: usize, length: Duration) -> anyhow:
     Tally::collect(running, length).await
 }
 
-/// Kills the node whose caller has the lock, while a caller at another node waits.
-async fn deaths(cli: &Cli, pace: Pace) -> anyhow::Result<Vec<Section>> {
-    let mut ring = Servers::start(cli, Kind::Ours).await?;
+/// Kills the node whose client holds the lock, while a client of another node waits.
+async fn failovers(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
+    let mut ring = Servers::start(cli, Kind::Ring).await?;
     let mut taken = Vec::new();
-    for death in 0..pace.deaths {
-        let (victim, next) = (death % NODES, (death + 2) % NODES);
-        Ours::connect(ring.addresses[victim]).await?.lock().await?;
-        let mut waiting = Ours::connect(ring.addresses[next]).await?;
+    for failover in 0..schedule.failovers {
+        let (victim, next) = (failover % NODES, (failover + 2) % NODES);
+        Ring::connect(ring.addresses[victim]).await?.lock().await?;
+        let mut waiting = Ring::connect(ring.addresses[next]).await?;
         let waiting = tokio::spawn(async move {
-            let fence = waiting.lock().await?;
+            let fencing_token = waiting.lock().await?;
             let locked = Instant::now();
-            waiting.unlock(fence).await?;
+            waiting.unlock(fencing_token).await?;
             anyhow::Ok(locked)
         });
-        // The caller waits before the node dies.
+        // The client waits before the node dies.
         sleep(Duration::from_millis(50)).await;
         let killed = Instant::now();
         ring.processes[victim].kill();
@@ -147,16 +155,16 @@ async fn deaths(cli: &Cli, pace: Pace) -> anyhow::Result<Vec<Section>> {
     }
     let mut section = Section::new("kill -9 the holder's node: time until the next lock", "");
     let taken = Spread::of(taken);
-    let what = format!("median of {}", pace.deaths);
+    let what = format!("median of {}", schedule.failovers);
     section.add(Figure::new(what, "ms", taken.median).goal(Goal::AtMost(1000.0)));
     section.note(format!("{:.0} to {:.0} ms", taken.min, taken.max));
     Ok(vec![section])
 }
 
-async fn idle(cli: &Cli, pace: Pace) -> anyhow::Result<Vec<Section>> {
-    let ring = Servers::start(cli, Kind::Ours).await?;
+async fn idle(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
+    let ring = Servers::start(cli, Kind::Ring).await?;
     sleep(Duration::from_secs(1)).await;
-    let used = usage::cpu_percent(&ring.processes, pace.idle).await?;
+    let used = usage::cpu_percent(&ring.processes, schedule.idle).await?;
     let memory = usage::largest_memory(&ring.processes)?;
     let mut section = Section::new("idle", "");
     section.add(Figure::new("five nodes", "% of a core", used).goal(Goal::AtMost(0.5)));

@@ -10,15 +10,15 @@ use tempfile::TempDir;
 use testing::bench::process::{POLL_INTERVAL, Process, START_DEADLINE, free_addresses};
 
 use crate::Cli;
-use crate::lockers::{Locker, Ours, Redis};
+use crate::clients::{LockClient, Redis, Ring};
 
 pub(crate) const NODES: usize = 5;
 
-/// Whose lock it is.
+/// The implementation of the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Five nodes with their default settings.
-    Ours,
+    Ring,
     /// One server that syncs its file after every write.
     Redis,
 }
@@ -26,7 +26,7 @@ pub(crate) enum Kind {
 impl Kind {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Ours => "ours",
+            Self::Ring => "ours",
             Self::Redis => "Redis",
         }
     }
@@ -35,22 +35,22 @@ impl Kind {
 /// The servers of one kind. Dropping this kills them and removes their data.
 pub(crate) struct Servers {
     pub(crate) kind: Kind,
-    /// Declared before the folder, so that they are killed before it is removed.
+    /// Declared before the directory, so that they are killed before it is removed.
     pub(crate) processes: Vec<Process>,
     pub(crate) addresses: [SocketAddr; NODES],
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Servers {
     /// Starts the servers, and waits until the lock works.
     pub(crate) async fn start(cli: &Cli, kind: Kind) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("bench-tokenring-").tempdir_in(&cli.data);
-        let folder =
-            folder.with_context(|| format!("creating a folder in {}", cli.data.display()))?;
+        let directory = tempfile::Builder::new().prefix("bench-tokenring-").tempdir_in(&cli.data);
+        let directory =
+            directory.with_context(|| format!("creating a directory in {}", cli.data.display()))?;
         let (processes, addresses) = (Vec::new(), free_addresses());
-        let mut servers = Self { kind, processes, addresses, folder };
+        let mut servers = Self { kind, processes, addresses, directory };
         match kind {
-            Kind::Ours => {
+            Kind::Ring => {
                 for node in 0..NODES {
                     servers.processes.push(servers.start_node(node)?);
                 }
@@ -67,7 +67,7 @@ impl Servers {
         }
         let started = Instant::now();
         loop {
-            let locked = async { self.locker(0).await?.lock_and_unlock().await };
+            let locked = async { self.lock_client(0).await?.lock_and_unlock().await };
             match tokio::time::timeout(Duration::from_secs(5), locked).await {
                 Ok(Ok(())) => return Ok(()),
                 failed => {
@@ -80,10 +80,10 @@ impl Servers {
     }
 
     /// Connects a client; those of our ring use its nodes in turn.
-    pub(crate) async fn locker(&self, client: usize) -> anyhow::Result<Locker> {
+    pub(crate) async fn lock_client(&self, client: usize) -> anyhow::Result<LockClient> {
         Ok(match self.kind {
-            Kind::Ours => Locker::Ours(Ours::connect(self.addresses[client % NODES]).await?),
-            Kind::Redis => Locker::Redis(Redis::connect(self.addresses[0], client).await?),
+            Kind::Ring => LockClient::Ring(Ring::connect(self.addresses[client % NODES]).await?),
+            Kind::Redis => LockClient::Redis(Redis::connect(self.addresses[0], client).await?),
         })
     }
 
@@ -99,14 +99,14 @@ impl Servers {
         command
             .env("TOKENRING_ID", format!("l{}", node + 1))
             .env("TOKENRING_MACHINES", machines.collect::<Vec<_>>().join(","))
-            .env("TOKENRING_DIRECTORY", self.folder.path());
+            .env("TOKENRING_DIRECTORY", self.directory.path());
         Process::start(format!("node {}", node + 1), command)
     }
 
     fn redis(&self, program: &Path) -> anyhow::Result<Process> {
         let mut command = command(program);
         command.args(["--appendonly", "yes", "--appendfsync", "always", "--save", ""]);
-        command.arg("--dir").arg(self.folder.path());
+        command.arg("--dir").arg(self.directory.path());
         command.args(["--port", &self.addresses[0].port().to_string(), "--bind", "127.0.0.1"]);
         Process::start("Redis", command)
     }

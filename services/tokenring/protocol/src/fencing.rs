@@ -1,56 +1,65 @@
-//! Fencing numbers.
+//! Fencing tokens: increasing numbers with which a resource rejects a former holder of the lock
+//! (Martin Kleppmann, *How to do distributed locking*, 2016).
 
 use std::fmt::{self, Debug, Display};
 
 use protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Hops that a token has: its numbers are equal if they are divided by this.
-pub const HOPS: u64 = 1_000_000_000;
-/// The greatest id of a node.
-pub const ID_LIMIT: u64 = 999;
-const PER_ROUND: u64 = (ID_LIMIT + 1) * HOPS;
+/// The number of hops in a round. Fencing tokens with the same quotient by this number belong to
+/// the same circulating token.
+pub const HOPS_PER_ROUND: u64 = 1_000_000_000;
+/// The maximum id of a node.
+pub const MAX_NODE_ID: u64 = 999;
+const PER_ROUND: u64 = (MAX_NODE_ID + 1) * HOPS_PER_ROUND;
 
-/// The number of the token. It grows with every node that receives the token and with every lock.
+/// A fencing token: the counter that the circulating token carries. It increases with every hop and
+/// with every granted lock.
 ///
 /// It consists of a round, the node that created the token of this round, and a count of hops. In
 /// decimal the parts can be read: 3002000000017 is round 3, created by node 2, hop 17. It fits into
 /// a signed integer of 64 bits.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Number(pub u64);
+pub struct FencingToken(pub u64);
 
-impl Number {
-    /// The number of a new token.
+impl FencingToken {
+    /// Returns the first fencing token of a round.
     pub(crate) fn first(round: u64, creator: NodeId) -> Self {
-        Self(round * PER_ROUND + creator.0 * HOPS)
+        Self(round * PER_ROUND + creator.0 * HOPS_PER_ROUND)
     }
 
-    /// A number that no token of this round exceeds.
+    /// Returns the upper bound of the fencing tokens of a round.
     pub(crate) fn last(round: u64) -> Self {
         Self((round + 1) * PER_ROUND - 1)
     }
 
-    /// The next number, or `None` if the round has no more.
+    /// Returns the next fencing token, or `None` if the round has no more.
     pub(crate) fn next(self) -> Option<Self> {
         let next = self.0 + 1;
-        (!next.is_multiple_of(HOPS)).then_some(Self(next))
+        (!next.is_multiple_of(HOPS_PER_ROUND)).then_some(Self(next))
     }
 
-    /// The round. Each has a token of its own.
+    /// Returns the round. Each new circulating token begins one.
     pub fn round(self) -> u64 {
         self.0 / PER_ROUND
     }
 }
 
-impl Debug for Number {
+impl Debug for FencingToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(number) = self;
-        write!(f, "t{}.{}.{}", number / PER_ROUND, number % PER_ROUND / HOPS, number % HOPS)
+        let Self(value) = self;
+        write!(
+            f,
+            "t{}.{}.{}",
+            value / PER_ROUND,
+            value % PER_ROUND / HOPS_PER_ROUND,
+            value % HOPS_PER_ROUND
+        )
     }
 }
 
-impl Display for Number {
+impl Display for FencingToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
     }
@@ -61,13 +70,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_grow_by_round_then_creator_then_hop() {
-        let first = Number::first(3, NodeId(2));
+    fn fencing_tokens_are_ordered_by_round_then_creator_then_hop() {
+        let first = FencingToken::first(3, NodeId(2));
         assert_eq!((first.0, first.round()), (3_002_000_000_000, 3));
         assert_eq!(format!("{:?}", first.next().unwrap()), "t3.2.1");
-        assert!(first < Number::first(3, NodeId(3)));
-        assert!(Number::first(3, NodeId(ID_LIMIT)) < Number::last(3));
-        assert!(Number::last(3) < Number::first(4, NodeId(0)));
-        assert_eq!(Number(first.0 + HOPS - 1).next(), None, "the next creator's numbers follow");
+        assert!(first < FencingToken::first(3, NodeId(3)));
+        assert!(FencingToken::first(3, NodeId(MAX_NODE_ID)) < FencingToken::last(3));
+        assert!(FencingToken::last(3) < FencingToken::first(4, NodeId(0)));
+        assert_eq!(
+            FencingToken(first.0 + HOPS_PER_ROUND - 1).next(),
+            None,
+            "the next creator's numbers follow"
+        );
     }
 }

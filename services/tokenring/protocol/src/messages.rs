@@ -1,4 +1,4 @@
-//! What nodes and callers say to each other.
+//! The messages between nodes, and the requests and notifications of local clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use protocol::{NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
-use crate::Number;
+use crate::FencingToken;
 
 /// A node of the ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name, such as `l1`.
+    /// The name of the node, such as `l1`.
     pub name: String,
     /// `host:port`.
     pub address: String,
@@ -23,13 +23,13 @@ pub type Ring = BTreeMap<NodeId, Member>;
 /// A message between two nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Message {
-    /// Hands the token over.
+    /// Passes the token to the receiver.
     Token(Token),
-    /// Says where the token is. The node that has it tells all others about once per `beat`.
-    Here(Here),
-    /// Asks for the token.
-    Want(Want),
-    /// A node has started, or is not in the ring, or is wrongly taken for silent.
+    /// Names the holder of the token. The holder sends it to all nodes about once per `heartbeat`.
+    Announce(Announce),
+    /// Requests the token.
+    TokenRequest(TokenRequest),
+    /// A node has started, is missing from the ring, or is wrongly suspected.
     Join(Join),
     /// The sender is stopping.
     Leave,
@@ -38,111 +38,111 @@ pub enum Message {
 /// The token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Token {
-    /// Greater than all numbers of this token before.
-    pub number: Number,
-    /// The nodes whose callers wait for the lock.
+    /// Greater than all earlier fencing tokens of this round.
+    pub fencing_token: FencingToken,
+    /// The nodes whose clients wait for the lock: the queue of Suzuki and Kasami.
     #[serde(default)]
-    pub wanting: BTreeSet<NodeId>,
-    /// Time since all nodes were told where the token is, in milliseconds.
+    pub requesters: BTreeSet<NodeId>,
+    /// The time since the last announcement, in milliseconds.
     #[serde(default)]
-    pub quiet_ms: u64,
+    pub since_announce_ms: u64,
 }
 
-/// Where the token is.
+/// An announcement of the token holder.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Here {
-    /// Its number.
-    pub number: Number,
-    /// The node that has it.
+pub struct Announce {
+    /// The current fencing token.
+    pub fencing_token: FencingToken,
+    /// The node that holds the token.
     pub holder: NodeId,
-    /// Whether a caller has the lock.
+    /// Whether a client holds the lock.
     #[serde(default)]
     pub is_locked: bool,
     /// The ring as the sender knows it.
     pub ring: Ring,
     /// The nodes that the token skips, because the sender cannot reach them.
     #[serde(default)]
-    pub silent: BTreeSet<NodeId>,
+    pub suspected: BTreeSet<NodeId>,
 }
 
 /// A request for the token.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Want {
-    /// The node whose callers wait.
+pub struct TokenRequest {
+    /// The node whose clients wait.
     pub node: NodeId,
-    /// How often the request may be forwarded to the node that has the token meanwhile.
+    /// How many more times the request may be forwarded towards the holder.
     #[serde(default)]
     pub hops: u8,
-    /// Whether a caller wants to know at once if the lock is taken.
+    /// Whether a client needs an immediate response if the lock is taken.
     #[serde(default)]
     pub is_try: bool,
 }
 
-/// A node introduces itself.
+/// A request to join the ring.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Join {
-    /// Its id.
+    /// The id of the joining node.
     pub node: NodeId,
     /// Its name and address.
     pub member: Member,
-    /// It took part in rounds up to this one before it was restarted, and may have forgotten what
-    /// happened, so it needs a later round.
-    pub forgotten: u64,
+    /// The last round in which the node took part before its restart. It needs a later round,
+    /// because it does not know which fencing tokens of this one it has used.
+    pub recovered_round: u64,
 }
 
-/// A request of a local caller.
+/// A request of a local client.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// Wants the lock. The outcome is its number.
+    /// Acquires the lock. The response is its fencing token.
     Lock(RequestId, Lock),
-    /// The caller no longer waits.
+    /// The client no longer waits.
     Cancel(RequestId),
-    /// Keeps the lock with this number for another lease.
-    Renew(RequestId, Number),
-    /// The caller with this lock seems to be gone. It lasts for another second, in case the caller
-    /// renews it.
-    Abandon(Number),
-    /// Releases the lock with this number.
-    Unlock(RequestId, Number),
-    /// Creates the token if there is none. The outcome is its number.
+    /// Extends the lease of the lock with this fencing token.
+    Renew(RequestId, FencingToken),
+    /// The client that holds this lock has disconnected. The lock lasts for one more second, in
+    /// case the client reconnects and renews it.
+    Abandon(FencingToken),
+    /// Releases the lock with this fencing token.
+    Unlock(RequestId, FencingToken),
+    /// Creates the token if there is none. The response is the highest known fencing token.
     Start(RequestId),
-    /// Hands the token over, because this node is stopping. The outcome says that it has.
+    /// Passes the token on, because this node is stopping. The response follows when it has.
     Leave(RequestId),
 }
 
-/// The terms on which a caller wants the lock.
+/// The parameters of a request for the lock.
 #[derive(Clone, Debug)]
 pub struct Lock {
-    /// What the lock is for, which others see.
+    /// The purpose of the lock, shown to observers.
     pub label: String,
     /// The lock is revoked when it was not renewed for this long.
     pub lease: Duration,
-    /// Whether to refuse at once if somebody else has the lock.
+    /// Whether to fail at once if another client holds the lock.
     pub is_try: bool,
 }
 
-/// A notification for local callers.
+/// A notification for local clients.
 #[derive(Clone, Debug)]
 pub enum Notification {
-    /// The outcome of a request.
-    Settled(RequestId, Result<Number, Refusal>),
-    /// The caller with this lock has lost it.
-    Revoked(Number, Reason),
+    /// The response to a request.
+    Response(RequestId, Result<FencingToken, Error>),
+    /// The lock with this fencing token was revoked.
+    Revoked(FencingToken, RevokeReason),
     /// The ring has changed.
     Ring(Ring),
-    /// Something notable has happened.
+    /// An event for the log and the console.
     Event(Event),
 }
 
 /// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// Somebody else has the lock.
+pub enum Error {
+    /// Another client holds the lock.
     Taken,
-    /// No lock with this number is held here: it was released or revoked.
+    /// No lock with this fencing token is held here: it was released or revoked.
     NotHeld,
-    /// Too many callers wait here.
-    Full,
+    /// Too many clients wait here.
+    QueueFull,
     /// This node is stopping.
     Stopping,
 }
@@ -150,24 +150,24 @@ pub enum Refusal {
 /// Why a lock was revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Reason {
-    /// It was not renewed in time.
+pub enum RevokeReason {
+    /// The lease was not renewed in time.
     Expired,
-    /// The other nodes have taken the token for lost and created a new one.
+    /// The other nodes considered the token lost and regenerated it.
     Superseded,
     /// The node is stopping.
     Stopping,
 }
 
-/// Something notable, for observers.
+/// An event for the log and the console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The token has arrived. Reported at most once per `beat`.
-    Received(Number),
+    /// The token has arrived. Reported at most once per `heartbeat`.
+    Received(FencingToken),
     /// The token was lost, and this node has created a new one.
-    Created(Number),
+    Created(FencingToken),
     /// This node cannot reach another one, so the token skips it.
-    Silent(NodeId),
-    /// That node is there again.
-    Returned(NodeId),
+    Suspected(NodeId),
+    /// A message from a suspected node has arrived.
+    Recovered(NodeId),
 }

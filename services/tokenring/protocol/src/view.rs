@@ -1,27 +1,27 @@
-//! What observers see of a node.
+//! The state of a node that the console and `ensemble tokenring status` show.
 
 use protocol::NodeId;
 use serde::Serialize;
 
-use crate::{Number, TokenRing};
+use crate::{FencingToken, Grant, TokenRing};
 
 /// The state of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct View {
-    /// Its name.
+    /// The name of the node.
     pub name: String,
-    /// The greatest number of the token that it knows.
-    pub number: Number,
-    /// The node that had the token with that number.
+    /// The highest fencing token that the node has seen.
+    pub fencing_token: FencingToken,
+    /// The last known holder of the token.
     pub holder: Option<String>,
-    /// Whether it has the token.
+    /// Whether the node holds the token.
     pub has_token: bool,
-    /// The lock, if one of its callers has it.
+    /// The lock, if a client of this node holds it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lock: Option<LockView>,
-    /// How many of its callers wait.
+    /// The number of clients that wait at this node.
     pub waiting: usize,
-    /// How often its callers had the lock.
+    /// The number of locks that this node has granted.
     pub locks: u64,
     /// How many of these locks were revoked.
     pub revoked: u64,
@@ -32,40 +32,42 @@ pub struct View {
 /// A lock that is held.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LockView {
-    /// Its fencing number.
-    pub number: Number,
-    /// What it is for.
+    /// The fencing token of the lock.
+    pub fencing_token: FencingToken,
+    /// The purpose of the lock.
     pub label: String,
 }
 
 /// A node of the ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MemberView {
-    /// Its name.
+    /// The name of the node.
     pub name: String,
     /// `host:port`.
     pub address: String,
-    /// Whether the token skips it.
-    pub silent: bool,
+    /// Whether the node is suspected to have failed, so that the token skips it.
+    pub suspected: bool,
 }
 
 impl View {
     pub(crate) fn of(node: &TokenRing) -> Self {
         let name = |id: &NodeId| node.ring.get(id).map(|member| member.name.clone());
-        let lock = node.token.as_ref().and_then(|held| held.lock.as_ref());
+        let lock = node.token.as_ref().and_then(|state| state.lock.as_ref());
         let member = |(id, member): (&NodeId, &crate::Member)| MemberView {
             name: member.name.clone(),
             address: member.address.clone(),
-            silent: node.silent.contains(id),
+            suspected: node.suspected.contains(id),
         };
         Self {
             name: name(&node.config.me).unwrap_or_default(),
-            number: node.newest,
+            fencing_token: node.highest,
             holder: node.holder.as_ref().and_then(name),
             has_token: node.token.is_some(),
-            lock: lock
-                .map(|(number, lock)| LockView { number: *number, label: lock.label.clone() }),
-            waiting: node.callers.len(),
+            lock: lock.map(|Grant { fencing_token, lock }| LockView {
+                fencing_token: *fencing_token,
+                label: lock.label.clone(),
+            }),
+            waiting: node.waiters.len(),
             locks: node.locks,
             revoked: node.revoked,
             ring: node.ring.iter().map(member).collect(),

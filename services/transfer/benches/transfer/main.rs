@@ -1,6 +1,6 @@
 //! Measures transfers of a file beside quinn (QUIC), in the same run.
 //!
-//! Two network namespaces with an MTU of 1500 stand for two machines. Both ends of quinn keep
+//! Two network namespaces with an MTU of 1500 stand for two machines. Both sides of quinn keep
 //! everything in memory and encrypt; our server hashes and stores the file.
 
 mod network;
@@ -30,7 +30,7 @@ const KEY: &str = "sixteen letters!";
 /// Measure file transfers, and print each figure beside that of quinn
 ///
 /// Most parts need root, because they make two network namespaces, which end with the benchmark. It
-/// fails only when something cannot be measured, whatever the verdicts.
+/// fails only when something cannot be measured, not when a goal is missed.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -47,8 +47,8 @@ enum Part {
     Clean,
     /// 1 % and 5 % of the packets are lost
     Lossy,
-    /// A line of 20 MB/s with a round trip of 50 ms and 1 % loss
-    Line,
+    /// A link of 20 MB/s with a round trip of 50 ms and 1 % loss
+    Bottleneck,
     /// Two transfers at once
     Two,
 }
@@ -95,9 +95,9 @@ fn send(server: SocketAddr, file: &PathBuf, name: &str, key: Option<String>) -> 
 }
 
 /// The files and servers of a part. It starts processes on either side of the network.
-struct Stage {
+struct Testbed {
     /// In memory, so that no disk is measured.
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     network: Option<Network>,
     size: usize,
     rounds: usize,
@@ -106,21 +106,21 @@ struct Stage {
     _processes: Vec<Process>,
 }
 
-impl Stage {
+impl Testbed {
     fn new(network: Option<Network>, mib: usize, rounds: usize) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir_in("/dev/shm").context("a folder in memory")?;
+        let directory = tempfile::tempdir_in("/dev/shm").context("a directory in memory")?;
         let size = mib << 20;
         let mut content = vec![0; size];
         blake3::Hasher::new().finalize_xof().fill(&mut content);
-        std::fs::write(folder.path().join("file"), content)?;
-        quinn::make_identity(folder.path())?;
+        std::fs::write(directory.path().join("file"), content)?;
+        quinn::make_identity(directory.path())?;
         let host = network.as_ref().map_or("127.0.0.1", |_| network::SERVER_ADDRESS);
         let address = |port| format!("{host}:{port}").parse();
         let (server, quinn) = (address(21_300)?, address(21_301)?);
-        let mut stage =
-            Self { folder, network, size, rounds, server, quinn, _processes: Vec::new() };
+        let mut testbed =
+            Self { directory, network, size, rounds, server, quinn, _processes: Vec::new() };
         for (side, key) in [(21_302, None), (21_303, Some(KEY))] {
-            let mut command = stage.command(SERVER, env!("CARGO_BIN_EXE_transfer-server"));
+            let mut command = testbed.command(SERVER, env!("CARGO_BIN_EXE_transfer-server"));
             let address = if key.is_some() { sealed(server) } else { server };
             command
                 .env_clear()
@@ -128,17 +128,17 @@ impl Stage {
                 .env("TRANSFER_RESERVE_MIB", "0");
             command.env("TRANSFER_ADDRESS", address.to_string());
             command.env("TRANSFER_SIDE_ADDRESS", format!("127.0.0.1:{side}"));
-            command.env("TRANSFER_DIRECTORY", stage.folder.path().join("files"));
+            command.env("TRANSFER_DIRECTORY", testbed.directory.path().join("files"));
             command.envs(key.map(|key| ("TRANSFER_KEY", key)));
-            stage._processes.push(Process::start("transfer-server", command)?);
+            testbed._processes.push(Process::start("transfer-server", command)?);
         }
-        let arguments = [quinn.to_string(), stage.identity()];
-        stage.start("quinn-server", &arguments)?;
-        Ok(stage)
+        let arguments = [quinn.to_string(), testbed.identity()];
+        testbed.start("quinn-server", &arguments)?;
+        Ok(testbed)
     }
 
     fn identity(&self) -> String {
-        self.folder.path().display().to_string()
+        self.directory.path().display().to_string()
     }
 
     /// A program on one side of the network.
@@ -172,7 +172,7 @@ impl Stage {
     }
 
     async fn send(&self, server: SocketAddr, name: &str, key: bool) -> anyhow::Result<Value> {
-        let file = self.folder.path().join("file").display().to_string();
+        let file = self.directory.path().join("file").display().to_string();
         let mut arguments = vec![server.to_string(), file, name.to_owned()];
         arguments.extend(key.then(|| KEY.to_owned()));
         self.client("send", &arguments).await
@@ -189,7 +189,7 @@ impl Stage {
         for round in 0..=self.rounds {
             let mut measured = vec![self.send(ours, "file", false).await?];
             measured.push(self.send(sealed(ours), "file", true).await?);
-            // Cubic would need minutes on the slow line.
+            // Cubic would need minutes on the slow link.
             let is_slow = self.network.is_none();
             for congestion in if is_slow { &["bbr"][..] } else { &["cubic", "bbr"] } {
                 let (server, size) = (quinn.to_string(), self.size.to_string());
@@ -221,7 +221,7 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
     let rounds = if quick { 1 } else { 5 };
     let mut section = Section::new(format!("{part:?}"), PEER);
     let network = match part {
-        Part::Line => None,
+        Part::Bottleneck => None,
         Part::Clean | Part::Lossy | Part::Two => match Network::new() {
             Ok(network) => Some(network),
             Err(reason) => {
@@ -232,51 +232,51 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
     };
     let mib = match part {
         Part::Two if !quick => 1024,
-        Part::Line => 32,
+        Part::Bottleneck => 32,
         Part::Clean | Part::Lossy | Part::Two => 64,
     };
-    let mut stage = Stage::new(network, mib, rounds)?;
-    let (server, quinn) = (stage.server, stage.quinn);
-    match (part, &stage.network) {
+    let mut testbed = Testbed::new(network, mib, rounds)?;
+    let (server, quinn) = (testbed.server, testbed.quinn);
+    match (part, &testbed.network) {
         (Part::Clean, _) => {
-            let figures = stage.compare(server, quinn, "no loss").await?;
+            let figures = testbed.compare(server, quinn, "no loss").await?;
             figures.into_iter().for_each(|figure| section.add(figure));
         }
         (Part::Lossy, Some(network)) => {
             for percent in [1, 5] {
                 network.lose(percent)?;
-                let figures = stage.compare(server, quinn, &format!("{percent} % loss")).await?;
+                let figures = testbed.compare(server, quinn, &format!("{percent} % loss")).await?;
                 figures.into_iter().for_each(|figure| section.add(figure));
             }
         }
-        (Part::Two, _) => section.add(share(&stage).await?),
-        (Part::Line | Part::Lossy, _) => {
-            let lines = [(server, 21_400), (quinn, 21_401), (sealed(server), 21_410)];
-            for (server, port) in lines {
+        (Part::Two, _) => section.add(fairness(&testbed).await?),
+        (Part::Bottleneck | Part::Lossy, _) => {
+            let links = [(server, 21_400), (quinn, 21_401), (sealed(server), 21_410)];
+            for (server, port) in links {
                 let arguments = [format!("127.0.0.1:{port}"), server.to_string()];
-                stage.start("relay", &arguments)?;
+                testbed.start("relay", &arguments)?;
             }
-            let line = |port| SocketAddr::new(server.ip(), port);
+            let link = |port| SocketAddr::new(server.ip(), port);
             let what = "20 MB/s, 50 ms, 1 % loss";
-            let figures = stage.compare(line(21_400), line(21_401), what).await?;
+            let figures = testbed.compare(link(21_400), link(21_401), what).await?;
             figures.into_iter().for_each(|figure| section.add(figure));
         }
     }
     Ok(vec![section])
 }
 
-/// The address of the server that has a key, or of the line to it.
+/// The address of the server that has a key, or of the link to it.
 fn sealed(server: SocketAddr) -> SocketAddr {
     SocketAddr::new(server.ip(), server.port() + 10)
 }
 
 /// How many times more bytes than the slower of two transfers the faster one has sent at its end.
-async fn share(stage: &Stage) -> anyhow::Result<Figure> {
+async fn fairness(testbed: &Testbed) -> anyhow::Result<Figure> {
     let mut ratios = Vec::new();
-    for _ in 0..stage.rounds {
+    for _ in 0..testbed.rounds {
         let (one, other) = tokio::try_join!(
-            stage.send(stage.server, "a", false),
-            stage.send(stage.server, "b", false)
+            testbed.send(testbed.server, "a", false),
+            testbed.send(testbed.server, "b", false)
         )?;
         let seconds = |value: &Value| value["seconds"].as_f64().unwrap_or(f64::MAX);
         let (first, second) =
@@ -284,8 +284,8 @@ async fn share(stage: &Stage) -> anyhow::Result<Figure> {
         let progress = second["progress"].as_array().context("its progress")?;
         let before = progress.iter().take_while(|at| at[0].as_f64() <= first["seconds"].as_f64());
         let done = before.last().and_then(|at| at[1].as_f64()).unwrap_or_default();
-        ratios.push(stage.size as f64 / done);
-        eprintln!("two transfers: {:.2}", stage.size as f64 / done);
+        ratios.push(testbed.size as f64 / done);
+        eprintln!("two transfers: {:.2}", testbed.size as f64 / done);
     }
     let figure = Figure::new("the faster one beside the slower one", "×", Spread::of(ratios).max);
     Ok(figure.goal(Goal::AtMost(2.0)))

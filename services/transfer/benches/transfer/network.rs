@@ -1,4 +1,4 @@
-//! Two network namespaces with a cable between them. They vanish with this value.
+//! Two network namespaces joined by a veth pair. They are deleted when this is dropped.
 
 use std::process::Command;
 
@@ -29,10 +29,10 @@ impl Network {
         format!("transfer-{side}-{}", self.0)
     }
 
-    /// Drops so many of a hundred packets that arrive at the server.
+    /// Drops this percentage of the packets that arrive at the server.
     pub(crate) fn lose(&self, percent: u32) -> anyhow::Result<()> {
         let (client, server) = (self.name(CLIENT), self.name(SERVER));
-        // By default a whole batch crosses this cable as one packet, and would be lost as one.
+        // By default a whole batch crosses the veth pair as one packet, and would be lost as one.
         run(&format!("ip -n {client} link set eth0 gso_max_segs 1"))?;
         run(&format!("ip netns exec {server} iptables --flush INPUT"))?;
         run(&format!(

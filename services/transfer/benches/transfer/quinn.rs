@@ -11,14 +11,14 @@ use quinn::{ClientConfig, Endpoint, ServerConfig, TransportConfig, VarInt};
 use rustls::RootCertStore;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 
-/// Enough for every line that is measured.
+/// Enough for every link that is measured.
 const WINDOW: u32 = 16 << 20;
 
-/// Writes a certificate and its key to a folder.
-pub(crate) fn make_identity(folder: &Path) -> anyhow::Result<()> {
+/// Writes a certificate and its key to a directory.
+pub(crate) fn make_identity(directory: &Path) -> anyhow::Result<()> {
     let identity = rcgen::generate_simple_self_signed(["peer".to_owned()])?;
-    std::fs::write(folder.join("certificate"), identity.cert.der())?;
-    std::fs::write(folder.join("key"), identity.signing_key.serialize_der())?;
+    std::fs::write(directory.join("certificate"), identity.cert.der())?;
+    std::fs::write(directory.join("key"), identity.signing_key.serialize_der())?;
     Ok(())
 }
 
@@ -32,7 +32,7 @@ fn transport(congestion: &str) -> Arc<TransportConfig> {
     Arc::new(transport)
 }
 
-/// Reads streams to their end, and answers each with one byte.
+/// Reads streams to their end, and responds to each with one byte.
 pub(crate) async fn serve(address: SocketAddr, identity: &Path) -> anyhow::Result<()> {
     let certificate = std::fs::read(identity.join("certificate"))?.into();
     let key = PrivatePkcs8KeyDer::from(std::fs::read(identity.join("key"))?).into();
@@ -42,10 +42,10 @@ pub(crate) async fn serve(address: SocketAddr, identity: &Path) -> anyhow::Resul
     while let Some(incoming) = endpoint.accept().await {
         tokio::spawn(async move {
             let connection = incoming.await?;
-            let (mut answer, mut stream) = connection.accept_bi().await?;
+            let (mut response, mut stream) = connection.accept_bi().await?;
             while stream.read_chunk(usize::MAX, true).await?.is_some() {}
-            answer.write_all(&[1]).await?;
-            answer.finish()?;
+            response.write_all(&[1]).await?;
+            response.finish()?;
             connection.closed().await;
             anyhow::Ok(())
         });
@@ -53,7 +53,7 @@ pub(crate) async fn serve(address: SocketAddr, identity: &Path) -> anyhow::Resul
     Ok(())
 }
 
-/// Sends so many bytes, and returns the seconds from the handshake to the answer.
+/// Sends `size` bytes, and returns the seconds from the handshake to the response.
 pub(crate) async fn send(
     server: SocketAddr,
     identity: &Path,
@@ -69,10 +69,10 @@ pub(crate) async fn send(
     let content = bytes::Bytes::from(vec![7; size]);
     let started = Instant::now();
     let connection = endpoint.connect(server, "peer")?.await?;
-    let (mut stream, mut answer) = connection.open_bi().await?;
+    let (mut stream, mut response) = connection.open_bi().await?;
     stream.write_chunk(content).await?;
     stream.finish()?;
-    answer.read_to_end(1).await.context("the answer")?;
+    response.read_to_end(1).await.context("the response")?;
     let seconds = started.elapsed().as_secs_f64();
     connection.close(VarInt::from_u32(0), b"");
     endpoint.wait_idle().await;

@@ -1,4 +1,4 @@
-//! A line of limited bandwidth between clients and a server: it delays, queues and loses packets.
+//! A bottleneck link between clients and a server: it delays, queues and drops packets.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -13,9 +13,9 @@ use tokio::time::Instant;
 const RATE: f64 = 20e6;
 /// In each direction.
 const DELAY: Duration = Duration::from_millis(25);
-/// The longest time in the queue: what is on the way in one round trip.
+/// The longest time in the queue: one bandwidth-delay product.
 const QUEUE: Duration = Duration::from_millis(50);
-/// One of so many packets is lost.
+/// One in this many packets is lost.
 const LOSS: u64 = 100;
 const QUEUE_LIMIT: usize = 65_536;
 
@@ -25,17 +25,17 @@ type Delayed = (Instant, Vec<u8>, Arc<UdpSocket>, SocketAddr);
 pub(crate) async fn run(address: SocketAddr, server: SocketAddr) -> anyhow::Result<()> {
     let clients = Arc::new(UdpSocket::bind(address).await?);
     let (up, down) = (deliver(), deliver());
-    let mut lines = HashMap::<SocketAddr, Arc<UdpSocket>>::new();
+    let mut links = HashMap::<SocketAddr, Arc<UdpSocket>>::new();
     let (mut free, mut buffer) = (Instant::now(), vec![0; 1 << 16]);
     loop {
         let (length, client) = clients.recv_from(&mut buffer).await?;
-        let line = match lines.get(&client) {
-            Some(line) => line.clone(),
+        let link = match links.get(&client) {
+            Some(link) => link.clone(),
             None => {
-                let line = Arc::new(UdpSocket::bind("127.0.0.1:0").await?);
-                tokio::spawn(back(line.clone(), clients.clone(), client, down.clone()));
-                lines.insert(client, line.clone());
-                line
+                let link = Arc::new(UdpSocket::bind("127.0.0.1:0").await?);
+                tokio::spawn(back(link.clone(), clients.clone(), client, down.clone()));
+                links.insert(client, link.clone());
+                link
             }
         };
         let now = Instant::now();
@@ -44,19 +44,19 @@ pub(crate) async fn run(address: SocketAddr, server: SocketAddr) -> anyhow::Resu
         }
         free = free.max(now) + Duration::from_secs_f64(length as f64 / RATE);
         // A full queue drops the packet.
-        let _ = up.try_send((free + DELAY, buffer[..length].to_vec(), line, server));
+        let _ = up.try_send((free + DELAY, buffer[..length].to_vec(), link, server));
     }
 }
 
-/// Carries what the server answers to one client.
+/// Carries the server's responses to one client.
 async fn back(
-    line: Arc<UdpSocket>,
+    link: Arc<UdpSocket>,
     clients: Arc<UdpSocket>,
     client: SocketAddr,
     down: mpsc::Sender<Delayed>,
 ) {
     let mut buffer = vec![0; 1 << 16];
-    while let Ok((length, _)) = line.recv_from(&mut buffer).await {
+    while let Ok((length, _)) = link.recv_from(&mut buffer).await {
         let at = Instant::now() + DELAY;
         let _ = down.try_send((at, buffer[..length].to_vec(), clients.clone(), client));
     }

@@ -1,264 +1,279 @@
-//! How fast to send: BBR (draft-cardwell-iccrg-bbr-congestion-control-00), which measures the
-//! bandwidth of a path and its shortest round trip, and keeps just as much in flight.
+//! Congestion control by BBR (draft-cardwell-iccrg-bbr-congestion-control-00). It estimates the
+//! bottleneck bandwidth (`BtlBw`) and the round-trip propagation time (`RTprop`) of the path, and
+//! keeps about their product, the BDP, in flight.
 //!
-//! This is the first version of BBR. The second one slows down when a round trip loses 2 %, and
-//! the lines that this transfer is made for lose more than that all the time. Two differences: the
-//! window has room for a few bursts, because segmentation offload sends them whole, and the probe
-//! for the shortest round trip halves the window instead of closing it (as in
+//! This is BBR version 1. Version 2 slows down when a round trip loses 2 % of its packets, and the
+//! links for which this transfer is made always lose more. There are two differences from the
+//! draft: the congestion window has room for a few send quanta, because segmentation offload sends
+//! each at once, and `ProbeRTT` uses half of the BDP instead of four packets (as in
 //! draft-ietf-ccwg-bbr).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// 2/ln 2: the smallest gain that doubles the rate with every round trip.
-const STARTUP_GAIN: f64 = 2.885;
-/// One round trip each: probes for more bandwidth, removes the queue that this made, cruises.
-const CYCLE: [f64; 8] = [1.25, 0.75, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0];
-/// Round trips over which the highest measurements count.
-const ROUNDS: u64 = 10;
-/// The most bytes that the window grows by for acknowledgements that arrive together. More would
-/// overflow the socket of the receiver.
-const EXCESS_LIMIT: f64 = 1_000_000.0;
-/// How long the shortest round trip counts.
-const ROUND_TRIP_AGE: Duration = Duration::from_secs(10);
-const ROUND_TRIP_PROBE: Duration = Duration::from_millis(200);
-/// The guess until there is a measurement.
-const FIRST_ROUND_TRIP: Duration = Duration::from_millis(1);
-/// Ten packets: with more of them one transfer takes the whole queue before another has begun.
-const FIRST_WINDOW: f64 = 15_000.0;
-/// The most bytes that are sent at once.
-const BURST_LIMIT: f64 = 65_000.0;
-/// The pause between two bursts, unless the limit makes it shorter.
-const BURST_INTERVAL: f64 = 0.001;
+const HIGH_GAIN: f64 = 2.885;
+/// The pacing gains of `ProbeBW`, for one round trip each: probe for more bandwidth, drain the
+/// resulting queue, and cruise.
+const PACING_GAIN_CYCLE: [f64; 8] = [1.25, 0.75, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0];
+/// The length of the max filters, in round trips (`BtlBwFilterLen`).
+const FILTER_ROUNDS: u64 = 10;
+/// The maximum growth of the congestion window for ACK aggregation, in bytes. More would overflow
+/// the socket buffer of the receiver.
+const MAX_EXTRA_ACKED: f64 = 1_000_000.0;
+/// How long an estimate of `RTprop` stays valid (`RTpropFilterLen`).
+const RT_PROP_FILTER_LENGTH: Duration = Duration::from_secs(10);
+const PROBE_RTT_DURATION: Duration = Duration::from_millis(200);
+/// The assumed RTT before the first sample.
+const INITIAL_RTT: Duration = Duration::from_millis(1);
+/// Ten packets. With more, one transfer fills the bottleneck queue before another has begun.
+const INITIAL_CWND: f64 = 15_000.0;
+/// The maximum number of bytes that are sent at once.
+const MAX_SEND_QUANTUM: f64 = 65_000.0;
+/// A send quantum is the data of this many seconds at the pacing rate.
+const SEND_QUANTUM_SECONDS: f64 = 0.001;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum State {
     Startup,
     Drain,
-    /// The step of the cycle, and when it began.
-    ProbeBandwidth(usize, Duration),
-    /// When it ends.
-    ProbeRoundTrip(Duration),
+    /// The index in the gain cycle, and when this phase began.
+    ProbeBw(usize, Duration),
+    /// When the state ends.
+    ProbeRtt(Duration),
 }
 
-/// The state of delivery when a packet was sent.
+/// The state of delivery when a packet was sent, for the delivery rate sample of its
+/// acknowledgement (draft-cheng-iccrg-delivery-rate-estimation).
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Snapshot {
+pub(crate) struct DeliveryState {
     sent_at: Duration,
     delivered: u64,
     delivered_at: Duration,
     first_sent_at: Duration,
 }
 
-/// The highest measurements of the last round trips, with their round trip. They decrease.
+/// The maximum of the samples of the last round trips. The stored samples decrease.
 #[derive(Debug, Default)]
-struct Highest(VecDeque<(u64, f64)>);
+struct MaxFilter(VecDeque<Sample>);
 
-impl Highest {
-    fn add(&mut self, round: u64, value: f64) {
-        self.0.retain(|(_, other)| value < *other);
-        self.0.push_back((round, value));
+#[derive(Debug)]
+struct Sample {
+    round: u64,
+    value: f64,
+}
+
+impl MaxFilter {
+    fn update(&mut self, round: u64, value: f64) {
+        self.0.retain(|other| value < other.value);
+        self.0.push_back(Sample { round, value });
     }
 
-    fn forget_before(&mut self, round: u64) {
-        while self.0.len() > 1 && self.0[0].0 + ROUNDS < round {
+    fn expire(&mut self, round: u64) {
+        while self.0.len() > 1 && self.0[0].round + FILTER_ROUNDS < round {
             self.0.pop_front();
         }
     }
 
     fn value(&self) -> f64 {
-        self.0.front().map_or(0.0, |(_, value)| *value)
+        self.0.front().map_or(0.0, |sample| sample.value)
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Bbr {
     state: State,
-    /// In bytes per second.
-    bandwidths: Highest,
-    /// Bytes that were acknowledged earlier than the bandwidth allows, because a busy receiver
-    /// acknowledges many at once (`extra_acked` in draft-ietf-ccwg-bbr).
-    excesses: Highest,
-    /// When acknowledgements were last as slow as the bandwidth, and the bytes since then.
-    epoch: (Duration, f64),
-    shortest: Duration,
-    shortest_at: Duration,
-    /// Bytes that were acknowledged.
+    /// The delivery rate samples, in bytes per second.
+    btl_bw_filter: MaxFilter,
+    /// ACK aggregation: bytes that were acknowledged earlier than the bandwidth allows, because a
+    /// busy receiver acknowledges many at once (`extra_acked` in draft-ietf-ccwg-bbr).
+    extra_acked_filter: MaxFilter,
+    /// When acknowledgements were last as slow as the bandwidth.
+    aggregation_start: Duration,
+    /// The bytes that were acknowledged since then.
+    aggregation_bytes: f64,
+    rt_prop: Duration,
+    rt_prop_stamp: Duration,
+    /// The total of acknowledged bytes.
     delivered: u64,
     delivered_at: Duration,
     /// When the packet that was acknowledged last was sent.
     first_sent_at: Duration,
     round: u64,
-    /// The round trip ends when a packet is acknowledged that was sent after so many bytes.
-    round_end: u64,
-    /// The bandwidth that startup must still exceed, and how often it has not.
-    plateau: (f64, u32),
+    /// The round ends when a packet is acknowledged that was sent after this many were delivered.
+    next_round_delivered: u64,
+    /// The bandwidth that `Startup` must still exceed by 25 %, or else the pipe is full.
+    full_bw: f64,
+    /// The rounds in which it has not.
+    full_bw_count: u32,
 }
 
 impl Bbr {
     pub(crate) fn new() -> Self {
         Self {
             state: State::Startup,
-            bandwidths: Highest::default(),
-            excesses: Highest::default(),
-            epoch: (Duration::ZERO, 0.0),
-            shortest: Duration::MAX,
-            shortest_at: Duration::ZERO,
+            btl_bw_filter: MaxFilter::default(),
+            extra_acked_filter: MaxFilter::default(),
+            aggregation_start: Duration::ZERO,
+            aggregation_bytes: 0.0,
+            rt_prop: Duration::MAX,
+            rt_prop_stamp: Duration::ZERO,
             delivered: 0,
             delivered_at: Duration::ZERO,
             first_sent_at: Duration::ZERO,
             round: 0,
-            round_end: 0,
-            plateau: (0.0, 0),
+            next_round_delivered: 0,
+            full_bw: 0.0,
+            full_bw_count: 0,
         }
     }
 
-    /// Describes a packet that is sent now, with so many bytes in flight before it.
-    pub(crate) fn send(&mut self, now: Duration, in_flight: u64) -> Snapshot {
+    /// Returns the delivery state of a packet that is sent now, after `in_flight` bytes.
+    pub(crate) fn on_packet_sent(&mut self, now: Duration, in_flight: u64) -> DeliveryState {
         if in_flight == 0 {
             (self.first_sent_at, self.delivered_at) = (now, now);
         }
         let Self { delivered, delivered_at, first_sent_at, .. } = *self;
-        Snapshot { sent_at: now, delivered, delivered_at, first_sent_at }
+        DeliveryState { sent_at: now, delivered, delivered_at, first_sent_at }
     }
 
-    /// Learns from an acknowledgement of so many bytes. `newest` is the latest of its packets, and
-    /// `in_flight` remain. `is_idle` means that there was nothing more to send.
-    pub(crate) fn acknowledge(
+    /// Updates the model after an acknowledgement of `bytes`. `newest` is the latest of its
+    /// packets, and `in_flight` bytes remain. `is_app_limited` means that there was nothing more to
+    /// send.
+    pub(crate) fn on_ack(
         &mut self,
         now: Duration,
         bytes: u64,
-        newest: &Snapshot,
+        newest: &DeliveryState,
         in_flight: u64,
-        is_idle: bool,
+        is_app_limited: bool,
     ) {
         self.delivered += bytes;
         (self.delivered_at, self.first_sent_at) = (now, newest.sent_at);
-        let is_new_round = newest.delivered >= self.round_end;
-        if is_new_round {
+        let is_round_start = newest.delivered >= self.next_round_delivered;
+        if is_round_start {
             self.round += 1;
-            self.round_end = self.delivered;
+            self.next_round_delivered = self.delivered;
         }
-        // The slower of sending and acknowledging: acknowledgements may arrive compressed.
-        let sending = newest.sent_at - newest.first_sent_at;
-        let interval = sending.max(now - newest.delivered_at).max(Duration::from_nanos(1));
-        let bandwidth = (self.delivered - newest.delivered) as f64 / interval.as_secs_f64();
-        if !is_idle || bandwidth > self.bandwidth() {
-            self.bandwidths.add(self.round, bandwidth);
+        // The slower of the send rate and the ACK rate, because of ACK compression.
+        let send_elapsed = newest.sent_at - newest.first_sent_at;
+        let interval = send_elapsed.max(now - newest.delivered_at).max(Duration::from_nanos(1));
+        let delivery_rate = (self.delivered - newest.delivered) as f64 / interval.as_secs_f64();
+        if !is_app_limited || delivery_rate > self.bandwidth() {
+            self.btl_bw_filter.update(self.round, delivery_rate);
         }
-        self.bandwidths.forget_before(self.round);
-        self.measure_excess(now, bytes as f64);
-        self.change_state(now, is_new_round && !is_idle, in_flight as f64);
-        let round_trip = now - newest.sent_at;
-        let is_old = self.shortest_at + ROUND_TRIP_AGE < now;
-        if round_trip <= self.shortest || is_old {
-            (self.shortest, self.shortest_at) = (round_trip, now);
+        self.btl_bw_filter.expire(self.round);
+        self.update_ack_aggregation(now, bytes as f64);
+        self.update_state(now, is_round_start && !is_app_limited, in_flight as f64);
+        let rtt = now - newest.sent_at;
+        let is_rt_prop_expired = self.rt_prop_stamp + RT_PROP_FILTER_LENGTH < now;
+        if rtt <= self.rt_prop || is_rt_prop_expired {
+            (self.rt_prop, self.rt_prop_stamp) = (rtt, now);
         }
-        if is_old && matches!(self.state, State::ProbeBandwidth(..)) {
-            self.state = State::ProbeRoundTrip(now + ROUND_TRIP_PROBE.max(round_trip));
+        if is_rt_prop_expired && matches!(self.state, State::ProbeBw(..)) {
+            self.state = State::ProbeRtt(now + PROBE_RTT_DURATION.max(rtt));
         }
     }
 
-    fn measure_excess(&mut self, now: Duration, bytes: f64) {
-        let (since, acknowledged) = self.epoch;
-        let expected = self.bandwidth() * (now - since).as_secs_f64();
-        let excess = match acknowledged <= expected {
+    fn update_ack_aggregation(&mut self, now: Duration, bytes: f64) {
+        let expected = self.bandwidth() * (now - self.aggregation_start).as_secs_f64();
+        let extra_acked = match self.aggregation_bytes <= expected {
             true => {
-                self.epoch = (now, bytes);
+                (self.aggregation_start, self.aggregation_bytes) = (now, bytes);
                 bytes
             }
             false => {
-                self.epoch.1 += bytes;
-                self.epoch.1 - expected
+                self.aggregation_bytes += bytes;
+                self.aggregation_bytes - expected
             }
         };
-        self.excesses.add(self.round, excess.min(EXCESS_LIMIT));
-        self.excesses.forget_before(self.round);
+        self.extra_acked_filter.update(self.round, extra_acked.min(MAX_EXTRA_ACKED));
+        self.extra_acked_filter.expire(self.round);
     }
 
-    fn change_state(&mut self, now: Duration, is_new_round: bool, in_flight: f64) {
-        let product = self.product();
+    fn update_state(&mut self, now: Duration, is_round_start: bool, in_flight: f64) {
+        let bdp = self.bdp();
         match self.state {
-            State::Startup if is_new_round => {
-                let (plateau, rounds) = self.plateau;
-                self.plateau = match self.bandwidth() {
-                    bandwidth if bandwidth >= 1.25 * plateau => (bandwidth, 0),
-                    _ => (plateau, rounds + 1),
-                };
-                if self.plateau.1 == 3 {
+            State::Startup if is_round_start => {
+                if self.bandwidth() >= 1.25 * self.full_bw {
+                    (self.full_bw, self.full_bw_count) = (self.bandwidth(), 0);
+                } else {
+                    self.full_bw_count += 1;
+                }
+                if self.full_bw_count == 3 {
                     self.state = State::Drain;
                 }
             }
             // Flows that start together probe at different times.
-            State::Drain if in_flight <= product => {
-                let step = 2 + self.delivered as usize % 6;
-                self.state = State::ProbeBandwidth(step, now);
+            State::Drain if in_flight <= bdp => {
+                let cycle_index = 2 + self.delivered as usize % 6;
+                self.state = State::ProbeBw(cycle_index, now);
             }
-            State::ProbeBandwidth(step, since) => {
-                let is_over = since + self.shortest < now;
-                let is_done = match step {
-                    0 => is_over && in_flight >= product,
-                    1 => is_over || in_flight <= product,
-                    _ => is_over,
+            State::ProbeBw(cycle_index, since) => {
+                let is_full_length = since + self.rt_prop < now;
+                let is_done = match cycle_index {
+                    0 => is_full_length && in_flight >= bdp,
+                    1 => is_full_length || in_flight <= bdp,
+                    _ => is_full_length,
                 };
                 if is_done {
-                    let mut next = (step + 1) % CYCLE.len();
-                    // The result of a probe arrives during the next step. If there was more, it
-                    // probes again.
-                    if step == 1 {
-                        let has_more = self.bandwidth() > 1.1 * self.plateau.0;
+                    let mut next = (cycle_index + 1) % PACING_GAIN_CYCLE.len();
+                    // The result of a probe arrives during the next phase. If the bandwidth has
+                    // grown, the sender probes again.
+                    if cycle_index == 1 {
+                        let has_more = self.bandwidth() > 1.1 * self.full_bw;
                         next = if has_more { 0 } else { next };
-                        self.plateau.0 = self.bandwidth();
+                        self.full_bw = self.bandwidth();
                     }
-                    self.state = State::ProbeBandwidth(next, now);
+                    self.state = State::ProbeBw(next, now);
                 }
             }
-            State::ProbeRoundTrip(end) if end <= now => {
-                self.state = State::ProbeBandwidth(2, now);
+            State::ProbeRtt(end) if end <= now => {
+                self.state = State::ProbeBw(2, now);
             }
-            State::Startup | State::Drain | State::ProbeRoundTrip(_) => (),
+            State::Startup | State::Drain | State::ProbeRtt(_) => (),
         }
     }
 
-    /// Bytes per second.
+    /// Returns the pacing rate, in bytes per second.
     pub(crate) fn pacing_rate(&self) -> f64 {
         let gain = match self.state {
-            State::Startup => STARTUP_GAIN,
-            State::Drain => 1.0 / STARTUP_GAIN,
-            State::ProbeBandwidth(step, _) => CYCLE[step],
-            State::ProbeRoundTrip(_) => 1.0,
+            State::Startup => HIGH_GAIN,
+            State::Drain => 1.0 / HIGH_GAIN,
+            State::ProbeBw(cycle_index, _) => PACING_GAIN_CYCLE[cycle_index],
+            State::ProbeRtt(_) => 1.0,
         };
         match self.bandwidth() {
-            0.0 => gain * FIRST_WINDOW / FIRST_ROUND_TRIP.as_secs_f64(),
+            0.0 => gain * INITIAL_CWND / INITIAL_RTT.as_secs_f64(),
             bandwidth => gain * bandwidth,
         }
     }
 
-    /// The most bytes in flight.
-    pub(crate) fn window(&self) -> f64 {
-        let reserve = 3.0 * self.burst() + self.excesses.value();
+    /// Returns the congestion window: the maximum number of bytes in flight.
+    pub(crate) fn cwnd(&self) -> f64 {
+        let headroom = 3.0 * self.send_quantum() + self.extra_acked_filter.value();
         match self.state {
-            State::Startup | State::Drain => STARTUP_GAIN * self.product() + reserve,
-            State::ProbeBandwidth(..) => 2.0 * self.product() + reserve,
-            State::ProbeRoundTrip(_) => 0.5 * self.product(),
+            State::Startup | State::Drain => HIGH_GAIN * self.bdp() + headroom,
+            State::ProbeBw(..) => 2.0 * self.bdp() + headroom,
+            State::ProbeRtt(_) => 0.5 * self.bdp(),
         }
         .max(6_000.0)
     }
 
-    /// How many bytes to send at once.
-    pub(crate) fn burst(&self) -> f64 {
-        (self.pacing_rate() * BURST_INTERVAL).clamp(3_000.0, BURST_LIMIT)
+    /// Returns the number of bytes to send at once.
+    pub(crate) fn send_quantum(&self) -> f64 {
+        (self.pacing_rate() * SEND_QUANTUM_SECONDS).clamp(3_000.0, MAX_SEND_QUANTUM)
     }
 
     pub(crate) fn bandwidth(&self) -> f64 {
-        self.bandwidths.value()
+        self.btl_bw_filter.value()
     }
 
-    /// Bandwidth times round trip: what fills the path without a queue.
-    fn product(&self) -> f64 {
+    /// Returns the bandwidth-delay product: the bytes that fill the path without a queue.
+    fn bdp(&self) -> f64 {
         match self.bandwidth() {
-            0.0 => FIRST_WINDOW,
-            bandwidth => bandwidth * self.shortest.as_secs_f64(),
+            0.0 => INITIAL_CWND,
+            bandwidth => bandwidth * self.rt_prop.as_secs_f64(),
         }
     }
 }

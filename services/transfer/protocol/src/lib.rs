@@ -1,50 +1,51 @@
-//! Transfers a file in datagrams, which may be lost, repeated, delayed and reordered.
+//! Reliable file transfer over datagrams, which may be lost, duplicated, delayed and reordered.
 //!
-//! A [`Transfer`] is one end of one transfer. Two ends of ours greet each other, and then send a
-//! window of packets at the rate of the path; with an end of the document they speak its
-//! stop-and-wait protocol.
+//! A [`Transfer`] is one side of one transfer. After a handshake, the sender keeps a paced window
+//! of packets in flight, with the packet numbers and loss detection of QUIC (RFC 9000, RFC 9002)
+//! and BBR congestion control. With a legacy peer it uses the stop-and-wait protocol of the course
+//! document (`docs/origin.md`).
 //!
 //! ```text
 //! client                                 server
-//! greet: put notes.txt, 2000 bytes   →
-//!                                    ←   welcome, from byte 0
-//! data 0, data 1                     →
-//!                                    ←   ack 0..2
-//! whole: the hash of the file        →
-//!                                    ←   stored
+//! ClientHello: put a.txt, 2000 bytes →
+//!                                    ←   ServerHello: from offset 0
+//! Data 0, Data 1                     →
+//!                                    ←   Ack 0..2
+//! Fin: the hash of the file          →
+//!                                    ←   Stored
 //! ```
 //!
 //! # Guarantees
 //!
-//! - A file gets its name only when every byte has arrived and its hash is that of the sender's
-//!   file. The document's protocol has no hash: there the number of bytes decides.
-//! - Each end learns how the transfer ended, or gives up after a limited silence.
-//! - When either end restarts, the transfer continues after the bytes that arrived in order.
+//! - A file gets its final name only when every byte has arrived and its hash equals that of the
+//!   sender's file. The stop-and-wait protocol has no hash, so there only the size is checked.
+//! - Each side learns how the transfer ended, or fails after an idle timeout.
+//! - When either side restarts, the transfer resumes after the bytes that arrived in order.
 //! - The transfer continues when the path begins to drop long datagrams, in either direction.
 //!
 //! # Limits
 //!
-//! A receiver that loses its power may keep less than it remembers. The hash finds that, and the
-//! transfer begins again.
+//! After a power failure, a receiver may have fewer bytes on disk than it has recorded. The hash
+//! detects that, and the transfer starts over.
 //!
 //! # Where the trait does not fit
 //!
-//! A copy of every datagram would take half of the speed, so messages and records name bytes, and
-//! the driver moves them: see [`Part`]. [`Record::Write`] need not be durable, only written, since
-//! the hash decides in the end.
+//! Copying every datagram would halve the throughput, so messages and records only refer to bytes,
+//! and the driver moves them: see [`Chunk`]. [`Record::Write`] need not be durable, because the
+//! hash is verified at the end.
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `message.rs` | what two ends of ours send |
-//! | `document.rs` | stop and wait |
+//! | `message.rs` | the messages of the windowed protocol |
+//! | `compat.rs` | the stop-and-wait protocol |
 //! | `sender.rs`, `receiver.rs` | the window, loss detection, acknowledgements |
-//! | `bbr.rs` | how fast to send |
-//! | `path.rs` | how long a datagram may be: path MTU discovery |
+//! | `bbr.rs` | congestion control |
+//! | `mtu.rs` | path MTU discovery |
 
 mod bbr;
-pub mod document;
+pub mod compat;
 mod message;
-mod path;
+mod mtu;
 mod ranges;
 mod receiver;
 mod sender;
@@ -54,31 +55,31 @@ use std::time::Duration;
 use protocol::{Input, NodeId, Outbox, Protocol};
 use serde::{Deserialize, Serialize};
 
-use self::document::Style;
-pub use self::message::{Action, Attributes, Greeting, Message, Packet, Welcome};
-use self::path::Path;
+use self::compat::Delimiter;
+pub use self::message::{Action, Attributes, ClientHello, Message, Packet, ServerHello};
+use self::mtu::MtuDiscovery;
 use self::receiver::Receiver;
 use self::sender::Sender;
 
-/// The first pause between two greetings. Each is longer by as much.
-const GREETING_INTERVAL: Duration = Duration::from_millis(100);
-const GREETING_INTERVAL_LIMIT: Duration = Duration::from_millis(500);
-/// After so many unanswered greetings a client tries the document's protocol as well.
-const GREETING_LIMIT: u32 = 4;
-/// How long a transfer that has begun survives a silent peer.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(30);
-const SERVER_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a server waits for the message that follows a greeting.
+/// The first timeout of a `ClientHello`. It grows by this much with each retransmission.
+const HELLO_TIMEOUT: Duration = Duration::from_millis(100);
+const MAX_HELLO_TIMEOUT: Duration = Duration::from_millis(500);
+/// After this many `ClientHello`s without a response, a client also tries stop-and-wait.
+const HELLOS_BEFORE_FALLBACK: u32 = 4;
+/// The idle timeouts after the handshake (RFC 9000, section 10.1).
+const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const SERVER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server waits for the message that follows a `ClientHello`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a receiver asks a silent sender whether it is still there.
-const ASK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a receiver repeats `SendFrom` while no data arrives.
+const SEND_FROM_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Bytes that the driver moves. `at` is their position in the file for bytes to send, and in the
-/// driver's buffer for bytes that have arrived.
+/// A reference to bytes that the driver moves. `start` is their offset in the file for bytes to
+/// send, and in the driver's buffer for received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct Chunk {
     /// The position of the first byte.
-    pub at: u64,
+    pub start: u64,
     /// The number of bytes.
     pub length: u64,
 }
@@ -86,26 +87,27 @@ pub struct Part {
 /// The timers of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Everything that has arrived is acknowledged.
+    /// Acknowledges the received packets.
     Ack,
-    /// The next burst may leave.
-    Send,
-    /// Something is lost, or the peer must be asked again.
-    Retry,
-    /// The peer may have gone.
-    Silence,
+    /// The pacer allows the next packets.
+    Pacing,
+    /// Detects losses, or retransmits a message.
+    Retransmit,
+    /// Checks the idle timeout.
+    Idle,
 }
 
 /// Input from the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// The file to write to has so many bytes from an earlier transfer. Answers [`Notification::Found`].
+    /// The local file has this many bytes from an earlier transfer. It is the response to
+    /// [`Notification::Found`].
     Resume(u64),
     /// The hash of the whole file.
     Hashed(String),
-    /// The file has its name. Answers [`Notification::Store`].
+    /// The file is stored under its final name. It is the response to [`Notification::Store`].
     Stored,
-    /// The driver cannot go on.
+    /// The driver has failed, for this reason.
     Fail(String),
     /// The user stops the client, and may resume later.
     Interrupt,
@@ -115,8 +117,8 @@ pub enum Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notification {
     /// The server has the file that this client wants.
-    Found(Welcome),
-    /// Every byte has arrived: give the file its name.
+    Found(ServerHello),
+    /// Every byte has arrived: the driver must sync the file and rename it.
     Store,
     /// The transfer has succeeded. A server keeps it until [`Self::Closed`].
     Done,
@@ -124,9 +126,9 @@ pub enum Notification {
     Failed(String),
     /// The received bytes are wrong, or cannot be resumed: delete them.
     Discard,
-    /// Send from a new port, so that a server of the document sees a new client.
+    /// The driver must send from a new port, so that a legacy server sees a new client.
     ChangePort,
-    /// The transfer can be forgotten.
+    /// The state of the transfer can be dropped.
     Closed,
 }
 
@@ -136,9 +138,9 @@ pub enum Record {
     /// Bytes that have arrived, and their position in the file.
     Write {
         /// Position in the file.
-        to: u64,
+        offset: u64,
         /// Position in the driver's buffer.
-        part: Part,
+        chunk: Chunk,
     },
     /// Every byte before this position is written, also after a restart.
     Progress(u64),
@@ -148,146 +150,167 @@ pub enum Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct View {
-    /// The bytes of the file.
+    /// The size of the file in bytes.
     pub size: u64,
     /// Bytes that have arrived.
     pub done: u64,
-    /// Measured bandwidth, or the limit if it is lower, in bytes per second.
+    /// The estimated bandwidth, or the rate limit if it is lower, in bytes per second.
     pub rate: u64,
-    /// The most bytes in flight.
-    pub window: u64,
+    /// The congestion window, in bytes.
+    pub cwnd: u64,
     /// Bytes in flight.
     pub in_flight: u64,
-    /// Smoothed round trip, in microseconds.
-    pub round_trip_us: u64,
+    /// The smoothed round-trip time, in microseconds.
+    pub smoothed_rtt_us: u64,
     /// Packets that were sent.
     pub sent: u64,
     /// Packets that were lost.
     pub lost: u64,
-    /// The longest datagram that the path is known to carry, in bytes.
-    pub datagram: u64,
+    /// The largest datagram that the path is known to carry, in bytes.
+    pub max_datagram_size: u64,
 }
 
-/// Where a message goes: the outbox, with the address written on everything.
-struct Port<'a> {
+/// The outbox, with the peer and the connection id for the packets of this transfer.
+struct Output<'a> {
     out: &'a mut Outbox<Transfer>,
     peer: NodeId,
     id: u64,
 }
 
-impl Port<'_> {
+impl Output<'_> {
     fn send(&mut self, message: Message) {
         self.out.send(self.peer, Packet { id: self.id, message });
     }
 
-    fn send_document(&mut self, message: document::Message) {
-        self.out.send(self.peer, Packet { id: 0, message: Message::Document(message) });
+    fn send_compat(&mut self, message: compat::Message) {
+        self.out.send(self.peer, Packet { id: 0, message: Message::Compat(message) });
     }
 }
 
-/// How this end began.
+/// The role of this side, with the state of its handshake.
 #[derive(Debug)]
-enum Side {
+enum Role {
     Client {
-        greeting: Greeting,
-        /// Whether to speak the document's protocol with a server that does not answer.
+        client_hello: ClientHello,
+        /// Whether to fall back to stop-and-wait if the server does not respond.
         may_fall_back: bool,
-        /// The longest silence of a server that has answered.
-        silence_timeout: Duration,
+        /// The idle timeout after the handshake.
+        idle_timeout: Duration,
     },
     Server {
-        /// The id of the greeting, which the client may repeat.
-        greeting: u64,
-        welcome: Welcome,
+        /// The connection id of the `ClientHello`, which the client may retransmit.
+        initial_id: u64,
+        server_hello: ServerHello,
         overhead: u64,
     },
-    /// A server of the document, with the message that opened the transfer.
-    Document(document::Message),
+    /// A stop-and-wait server, with the message that opened the transfer.
+    Compat(compat::Message),
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// A client has sent so many greetings.
-    Greeting(u32),
-    /// The client must say where to begin.
-    Found(Welcome),
+    /// The client has sent this many `ClientHello`s.
+    Handshake(u32),
+    /// The file of a download exists, and the client has not chosen the offset yet.
+    Found(ServerHello),
     Sending(Box<Sender>),
     Receiving(Receiver),
-    SendingToDocument(document::Sender),
-    ReceivingFromDocument(document::Receiver),
-    /// The file has its name. The answer is repeated until the client is silent.
+    CompatSending(compat::Sender),
+    CompatReceiving(compat::Receiver),
+    /// The file is stored. `Stored` is repeated for as long as the sender retransmits.
     Stored(View),
 }
 
-/// One end of one transfer.
+/// One side of one transfer.
 #[derive(Debug)]
 pub struct Transfer {
     peer: NodeId,
     id: u64,
-    side: Side,
+    role: Role,
     phase: Phase,
-    /// The longest silence of the peer.
-    patience: Duration,
-    heard_at: Duration,
+    /// The current idle timeout.
+    idle_timeout: Duration,
+    last_received_at: Duration,
 }
 
 impl Transfer {
-    /// The end of a client. `id` is random, and `patience` limits the time until the first answer.
+    /// Creates the client side. `id` is a random connection id.
     pub fn client(
         peer: NodeId,
         id: u64,
-        greeting: Greeting,
+        client_hello: ClientHello,
         may_fall_back: bool,
-        patience: Duration,
+        handshake_timeout: Duration,
     ) -> Self {
-        let side = Side::Client { greeting, may_fall_back, silence_timeout: CLIENT_PATIENCE };
-        let phase = Phase::Greeting(0);
-        Self { peer, id, side, phase, patience, heard_at: Duration::ZERO }
-    }
-
-    /// Makes a client give up when its server is silent for so long during the transfer.
-    pub fn set_silence_timeout(&mut self, timeout: Duration) {
-        if let Side::Client { silence_timeout, .. } = &mut self.side {
-            *silence_timeout = timeout;
+        let role = Role::Client { client_hello, may_fall_back, idle_timeout: CLIENT_IDLE_TIMEOUT };
+        let phase = Phase::Handshake(0);
+        Self {
+            peer,
+            id,
+            role,
+            phase,
+            idle_timeout: handshake_timeout,
+            last_received_at: Duration::ZERO,
         }
     }
 
-    /// The end of a server that agrees to the greeting with this id.
-    pub fn server(peer: NodeId, greeting_id: u64, greeting: &Greeting, welcome: Welcome) -> Self {
-        let phase = match greeting.action {
-            Action::Put { .. } => Phase::Receiving(Receiver::new(welcome.size, welcome.from)),
-            Action::Get { .. } => Phase::Found(welcome.clone()),
-        };
-        let id = welcome.session;
-        let side = Side::Server { greeting: greeting_id, welcome, overhead: greeting.overhead };
-        Self { peer, id, side, phase, patience: HANDSHAKE_TIMEOUT, heard_at: Duration::ZERO }
+    /// Sets the client's idle timeout for the time after the handshake.
+    pub fn set_idle_timeout(&mut self, timeout: Duration) {
+        if let Role::Client { idle_timeout, .. } = &mut self.role {
+            *idle_timeout = timeout;
+        }
     }
 
-    /// The end of a server that a client of the document has sent this start message. `limit` is
-    /// the most bytes per second.
-    pub fn document_server(
+    /// Creates the server side for an accepted `ClientHello` with this connection id.
+    pub fn server(
         peer: NodeId,
-        start: document::Message,
-        limit: Option<u64>,
+        initial_id: u64,
+        client_hello: &ClientHello,
+        server_hello: ServerHello,
+    ) -> Self {
+        let phase = match client_hello.action {
+            Action::Put { .. } => {
+                Phase::Receiving(Receiver::new(server_hello.size, server_hello.from))
+            }
+            Action::Get { .. } => Phase::Found(server_hello.clone()),
+        };
+        let id = server_hello.connection_id;
+        let role = Role::Server { initial_id, server_hello, overhead: client_hello.overhead };
+        Self {
+            peer,
+            id,
+            role,
+            phase,
+            idle_timeout: HANDSHAKE_TIMEOUT,
+            last_received_at: Duration::ZERO,
+        }
+    }
+
+    /// Creates the server side for the start message of a legacy client. `rate_limit` is in bytes
+    /// per second.
+    pub fn compat_server(
+        peer: NodeId,
+        start: compat::Message,
+        rate_limit: Option<u64>,
     ) -> Option<Self> {
-        let document::Message::Start { seqno, size, style, .. } = start else { return None };
-        let receiver = document::Receiver::new(seqno, size, style, limit);
-        let phase = Phase::ReceivingFromDocument(receiver);
-        let (side, patience) = (Side::Document(start), document::SILENCE_LIMIT);
-        Some(Self { peer, id: 0, side, phase, patience, heard_at: Duration::ZERO })
+        let compat::Message::Start { seqno, size, delimiter, .. } = start else { return None };
+        let receiver = compat::Receiver::new(seqno, size, delimiter, rate_limit);
+        let phase = Phase::CompatReceiving(receiver);
+        let (role, idle_timeout) = (Role::Compat(start), compat::IDLE_TIMEOUT);
+        Some(Self { peer, id: 0, role, phase, idle_timeout, last_received_at: Duration::ZERO })
     }
 
-    /// Whether this end speaks the document's protocol, which has no hash and no attributes.
+    /// Whether this transfer uses the stop-and-wait protocol, which has no hash and no attributes.
     pub fn is_stop_and_wait(&self) -> bool {
-        matches!(self.phase, Phase::SendingToDocument(_) | Phase::ReceivingFromDocument(_))
+        matches!(self.phase, Phase::CompatSending(_) | Phase::CompatReceiving(_))
     }
 
-    /// Whether this message opened this end of a server, so that its client repeats it.
+    /// Whether this packet is a retransmission of the one that opened this server side.
     pub fn was_opened_by(&self, packet: &Packet) -> bool {
-        match (&self.side, &packet.message) {
-            (Side::Server { greeting, .. }, Message::Greet(_)) => *greeting == packet.id,
+        match (&self.role, &packet.message) {
+            (Role::Server { initial_id, .. }, Message::ClientHello(_)) => *initial_id == packet.id,
             // After the last byte, the same message announces new content of the same size.
-            (Side::Document(start), Message::Document(message)) => {
+            (Role::Compat(start), Message::Compat(message)) => {
                 let view = self.view();
                 start == message && (view.done < view.size || view.size == 0)
             }
@@ -297,10 +320,10 @@ impl Transfer {
 
     /// Whether a packet belongs to this transfer, and not to one before a restart.
     pub fn is_addressed_by(&self, packet: &Packet) -> bool {
-        match (&self.side, &packet.message) {
-            (Side::Server { .. }, Message::Document(_)) => false,
-            (_, Message::Document(message)) => !message.is_start() || self.was_opened_by(packet),
-            (Side::Document(_), _) => false,
+        match (&self.role, &packet.message) {
+            (Role::Server { .. }, Message::Compat(_)) => false,
+            (_, Message::Compat(message)) => !message.is_start() || self.was_opened_by(packet),
+            (Role::Compat(_), _) => false,
             _ => packet.id == self.id || self.was_opened_by(packet),
         }
     }
@@ -310,10 +333,10 @@ impl Transfer {
         match &self.phase {
             Phase::Sending(sender) => sender.view(),
             Phase::Receiving(receiver) => receiver.view(),
-            Phase::SendingToDocument(sender) => sender.view(),
-            Phase::ReceivingFromDocument(receiver) => receiver.view(),
+            Phase::CompatSending(sender) => sender.view(),
+            Phase::CompatReceiving(receiver) => receiver.view(),
             Phase::Stored(view) => view.clone(),
-            Phase::Greeting(_) | Phase::Found(_) => View::default(),
+            Phase::Handshake(_) | Phase::Found(_) => View::default(),
         }
     }
 
@@ -328,263 +351,278 @@ impl Transfer {
         None
     }
 
-    fn open(&mut self, port: &mut Port<'_>) {
-        port.out.arm(Timer::Silence, self.patience);
-        match (&self.side, &self.phase) {
-            (Side::Client { .. }, _) => self.greet(port),
-            (Side::Server { greeting, welcome, .. }, _) => {
-                port.id = *greeting;
-                port.send(Message::Welcome(welcome.clone()));
+    fn open(&mut self, output: &mut Output<'_>) {
+        output.out.arm(Timer::Idle, self.idle_timeout);
+        match (&self.role, &self.phase) {
+            (Role::Client { .. }, _) => self.send_client_hello(output),
+            (Role::Server { initial_id, server_hello, .. }, _) => {
+                output.id = *initial_id;
+                output.send(Message::ServerHello(server_hello.clone()));
             }
-            (Side::Document(_), Phase::ReceivingFromDocument(receiver)) => receiver.start(port),
-            (Side::Document(_), _) => (),
+            (Role::Compat(_), Phase::CompatReceiving(receiver)) => receiver.start(output),
+            (Role::Compat(_), _) => (),
         }
     }
 
-    /// Sends the next greeting, and after some of them the document's start message too.
-    fn greet(&mut self, port: &mut Port<'_>) {
-        let (Side::Client { greeting, may_fall_back, .. }, Phase::Greeting(sent)) =
-            (&self.side, &mut self.phase)
+    /// Sends the next `ClientHello`, and after a few of them also a stop-and-wait start message.
+    fn send_client_hello(&mut self, output: &mut Output<'_>) {
+        let (Role::Client { client_hello, may_fall_back, .. }, Phase::Handshake(sent)) =
+            (&self.role, &mut self.phase)
         else {
             return;
         };
         *sent += 1;
-        port.send(Message::Greet(greeting.clone()));
-        if let Action::Put { name, size, .. } = &greeting.action
+        output.send(Message::ClientHello(client_hello.clone()));
+        if let Action::Put { name, size, .. } = &client_hello.action
             && *may_fall_back
-            && *sent > GREETING_LIMIT
+            && *sent > HELLOS_BEFORE_FALLBACK
         {
-            let style = Style::of_attempt(*sent - GREETING_LIMIT);
+            let delimiter = Delimiter::of_attempt(*sent - HELLOS_BEFORE_FALLBACK);
             let (name, size) = (name.clone(), *size);
-            port.send_document(document::Message::Start { seqno: 0, name, size, style });
+            output.send_compat(compat::Message::Start { seqno: 0, name, size, delimiter });
         }
-        port.out.arm(Timer::Retry, (GREETING_INTERVAL * *sent).min(GREETING_INTERVAL_LIMIT));
+        output.out.arm(Timer::Retransmit, (HELLO_TIMEOUT * *sent).min(MAX_HELLO_TIMEOUT));
     }
 
-    /// A server of the document has answered a start message.
-    fn fall_back(&mut self, now: Duration, ack: document::Message, port: &mut Port<'_>) {
-        let (Side::Client { greeting, may_fall_back: true, .. }, &Phase::Greeting(sent)) =
-            (&self.side, &self.phase)
+    /// Falls back to stop-and-wait, because a legacy server has acknowledged a start message.
+    fn fall_back(&mut self, now: Duration, ack: compat::Message, output: &mut Output<'_>) {
+        let (Role::Client { client_hello, may_fall_back: true, .. }, &Phase::Handshake(sent)) =
+            (&self.role, &self.phase)
         else {
             return;
         };
         let (Action::Put { name, size, resume, .. }, true) =
-            (&greeting.action, sent > GREETING_LIMIT)
+            (&client_hello.action, sent > HELLOS_BEFORE_FALLBACK)
         else {
             return;
         };
-        let document::Message::Ack { next: 1, buffer, style } = ack else { return };
+        let compat::Message::Ack { next: 1, buffer, delimiter } = ack else { return };
         if *resume {
-            let reason = "this server speaks the protocol of Lab 1: leave out --resume";
-            return port.out.notify(Notification::Failed(reason.to_owned()));
+            let reason = "a legacy server cannot resume: leave out --resume";
+            return output.out.notify(Notification::Failed(reason.to_owned()));
         }
-        let mut sender = document::Sender::new(name.clone(), *size, style, greeting.limit);
-        if style == Style::Bare && Style::of_attempt(sent - GREETING_LIMIT) == Style::Spaced {
-            // This server has taken our spaces for a part of the name, so we start again.
-            port.out.notify(Notification::ChangePort);
-            port.out.arm(Timer::Retry, GREETING_INTERVAL);
+        let mut sender =
+            compat::Sender::new(name.clone(), *size, delimiter, client_hello.rate_limit);
+        if delimiter == Delimiter::Bare
+            && Delimiter::of_attempt(sent - HELLOS_BEFORE_FALLBACK) == Delimiter::Spaced
+        {
+            // The server has parsed the spaces as a part of the name, so the client starts over.
+            output.out.notify(Notification::ChangePort);
+            output.out.arm(Timer::Retransmit, HELLO_TIMEOUT);
         } else {
-            sender.acknowledge(now, 1, buffer, port);
+            sender.on_ack(now, 1, buffer, output);
         }
-        self.phase = Phase::SendingToDocument(sender);
-        self.patience = CLIENT_PATIENCE;
+        self.phase = Phase::CompatSending(sender);
+        self.idle_timeout = CLIENT_IDLE_TIMEOUT;
     }
 
-    /// Asks a server that has forgotten the transfer to continue it.
-    fn greet_again(&mut self, port: &mut Port<'_>) {
-        let Side::Client { greeting, may_fall_back, .. } = &mut self.side else { return };
-        if let Action::Put { resume, .. } = &mut greeting.action {
+    /// Repeats the handshake to resume the transfer with a server that has lost its state.
+    fn restart_handshake(&mut self, output: &mut Output<'_>) {
+        let Role::Client { client_hello, may_fall_back, .. } = &mut self.role else { return };
+        if let Action::Put { resume, .. } = &mut client_hello.action {
             *resume = true;
         }
         *may_fall_back = false;
         self.id = self.id.wrapping_add(1);
-        port.id = self.id;
-        self.phase = Phase::Greeting(0);
-        self.greet(port);
+        output.id = self.id;
+        self.phase = Phase::Handshake(0);
+        self.send_client_hello(output);
     }
 
-    fn receive(&mut self, now: Duration, message: Message, port: &mut Port<'_>) {
-        self.heard_at = now;
-        if self.patience == HANDSHAKE_TIMEOUT
-            && matches!(self.side, Side::Server { .. })
-            && !matches!(message, Message::Greet(_))
+    fn receive(&mut self, now: Duration, message: Message, output: &mut Output<'_>) {
+        self.last_received_at = now;
+        if self.idle_timeout == HANDSHAKE_TIMEOUT
+            && matches!(self.role, Role::Server { .. })
+            && !matches!(message, Message::ClientHello(_))
         {
-            self.patience = SERVER_PATIENCE;
+            self.idle_timeout = SERVER_IDLE_TIMEOUT;
         }
         match (&mut self.phase, message) {
-            (_, Message::Greet(_)) => self.open(port),
-            (Phase::Greeting(_), Message::Welcome(welcome)) => self.enter(now, welcome, port),
-            (Phase::Greeting(_), Message::Document(ack)) => self.fall_back(now, ack, port),
-            (Phase::Found(welcome), Message::Begin(from)) => {
-                let Side::Server { overhead, .. } = self.side else { return };
-                let path = Path::new(overhead);
-                let mut sender = Sender::new(now, from..welcome.size, path, welcome.limit);
-                sender.transmit(now, port);
+            (_, Message::ClientHello(_)) => self.open(output),
+            (Phase::Handshake(_), Message::ServerHello(server_hello)) => {
+                self.on_server_hello(now, server_hello, output)
+            }
+            (Phase::Handshake(_), Message::Compat(ack)) => self.fall_back(now, ack, output),
+            (Phase::Found(server_hello), Message::SendFrom(from)) => {
+                let Role::Server { overhead, .. } = self.role else { return };
+                let mtu = MtuDiscovery::new(overhead);
+                let mut sender =
+                    Sender::new(now, from..server_hello.size, mtu, server_hello.rate_limit);
+                sender.transmit(now, output);
                 self.phase = Phase::Sending(sender.into());
             }
             (Phase::Sending(sender), Message::Ack { ranges }) => {
-                sender.acknowledge(now, &ranges, port);
+                sender.on_ack_received(now, &ranges, output);
             }
-            (Phase::Receiving(receiver), Message::Data { number, least, to, part }) => {
-                receiver.receive((number, least), to, part, port);
+            (
+                Phase::Receiving(receiver),
+                Message::Data { packet_number, least_unacked, offset, chunk },
+            ) => {
+                receiver.receive(packet_number, least_unacked, offset, chunk, output);
             }
             (Phase::Receiving(receiver), Message::Progress(view)) => receiver.sender = view,
-            (Phase::Receiving(receiver), Message::Whole { hash }) => {
-                // Storing may take longer than the sender's patience.
-                port.send(Message::Ack { ranges: Vec::new() });
+            (Phase::Receiving(receiver), Message::Fin { hash }) => {
+                // Storing may take longer than the sender's idle timeout.
+                output.send(Message::Ack { ranges: Vec::new() });
                 if receiver.expected.is_none() {
                     receiver.expected = hash;
-                    self.verify(port);
+                    self.verify(output);
                 }
             }
             (Phase::Sending(_), Message::Stored) => {
-                port.out.notify(Notification::Done);
-                port.out.notify(Notification::Closed);
+                output.out.notify(Notification::Done);
+                output.out.notify(Notification::Closed);
             }
-            (Phase::Stored(_), Message::Data { .. } | Message::Whole { .. }) => {
-                port.send(Message::Stored);
+            (Phase::Stored(_), Message::Data { .. } | Message::Fin { .. }) => {
+                output.send(Message::Stored);
             }
-            (_, Message::Unknown) => self.greet_again(port),
-            (phase, Message::Refused(reason)) => {
+            (_, Message::StatelessReset) => self.restart_handshake(output),
+            (phase, Message::ConnectionClose(reason)) => {
                 if matches!(phase, Phase::Receiving(_)) {
-                    port.out.notify(Notification::Discard);
+                    output.out.notify(Notification::Discard);
                 }
-                port.out.notify(Notification::Failed(reason));
+                output.out.notify(Notification::Failed(reason));
             }
             (_, Message::Interrupted) => {
-                port.out.notify(Notification::Failed("the client was interrupted".to_owned()));
+                output.out.notify(Notification::Failed("the client was interrupted".to_owned()));
             }
-            (phase, Message::Document(message)) => phase.receive_document(now, message, port),
-            // Late or repeated.
+            (phase, Message::Compat(message)) => phase.receive_compat(now, message, output),
+            // A late or duplicate message.
             _ => (),
         }
     }
 
-    /// The server agrees.
-    fn enter(&mut self, now: Duration, welcome: Welcome, port: &mut Port<'_>) {
-        let Side::Client { greeting, silence_timeout, .. } = &self.side else { return };
-        (self.id, self.patience) = (welcome.session, *silence_timeout);
-        port.id = self.id;
-        self.phase = match greeting.action {
+    /// Completes the handshake on the client side.
+    fn on_server_hello(
+        &mut self,
+        now: Duration,
+        server_hello: ServerHello,
+        output: &mut Output<'_>,
+    ) {
+        let Role::Client { client_hello, idle_timeout, .. } = &self.role else { return };
+        (self.id, self.idle_timeout) = (server_hello.connection_id, *idle_timeout);
+        output.id = self.id;
+        self.phase = match client_hello.action {
             Action::Put { size, .. } => {
-                let path = Path::new(greeting.overhead);
-                let limit = greeting.limit.into_iter().chain(welcome.limit).min();
-                let mut sender = Sender::new(now, welcome.from..size, path, limit);
-                sender.transmit(now, port);
+                let mtu = MtuDiscovery::new(client_hello.overhead);
+                let rate_limit =
+                    client_hello.rate_limit.into_iter().chain(server_hello.rate_limit).min();
+                let mut sender = Sender::new(now, server_hello.from..size, mtu, rate_limit);
+                sender.transmit(now, output);
                 Phase::Sending(sender.into())
             }
             Action::Get { .. } => {
-                port.out.notify(Notification::Found(welcome.clone()));
-                Phase::Found(welcome)
+                output.out.notify(Notification::Found(server_hello.clone()));
+                Phase::Found(server_hello)
             }
         };
     }
 
-    fn handle(&mut self, request: Request, port: &mut Port<'_>) {
+    fn on_request(&mut self, request: Request, output: &mut Output<'_>) {
         match (&mut self.phase, request) {
-            (Phase::Found(welcome), Request::Resume(progress)) => {
-                let receiver = Receiver::new(welcome.size, progress);
-                port.send(Message::Begin(receiver.from));
-                port.out.arm(Timer::Retry, ASK_INTERVAL);
+            (Phase::Found(server_hello), Request::Resume(progress)) => {
+                let receiver = Receiver::new(server_hello.size, progress);
+                output.send(Message::SendFrom(receiver.from));
+                output.out.arm(Timer::Retransmit, SEND_FROM_INTERVAL);
                 self.phase = Phase::Receiving(receiver);
             }
             (Phase::Sending(sender), Request::Hashed(hash)) => {
                 sender.hash = Some(hash);
-                sender.finish(port);
+                sender.send_fin(output);
             }
             (Phase::Receiving(receiver), Request::Hashed(hash)) => {
                 receiver.hash = Some(hash);
-                self.verify(port);
+                self.verify(output);
             }
             (Phase::Receiving(_), Request::Stored) => {
-                port.send(Message::Stored);
-                self.linger(port);
+                output.send(Message::Stored);
+                self.linger(output);
             }
-            (Phase::ReceivingFromDocument(receiver), Request::Stored) => {
-                receiver.store(port);
-                self.linger(port);
+            (Phase::CompatReceiving(receiver), Request::Stored) => {
+                receiver.store(output);
+                self.linger(output);
             }
             (_, Request::Fail(reason)) => {
-                // A peer of the document may take any answer for an acknowledgement.
+                // A legacy peer may mistake any response for an acknowledgement.
                 if !self.is_stop_and_wait() {
-                    port.send(Message::Refused(reason.clone()));
+                    output.send(Message::ConnectionClose(reason.clone()));
                 }
-                port.out.notify(Notification::Discard);
-                port.out.notify(Notification::Failed(reason));
+                output.out.notify(Notification::Discard);
+                output.out.notify(Notification::Failed(reason));
             }
-            (Phase::SendingToDocument(_), Request::Interrupt) => (),
-            (_, Request::Interrupt) => port.send(Message::Interrupted),
+            (Phase::CompatSending(_), Request::Interrupt) => (),
+            (_, Request::Interrupt) => output.send(Message::Interrupted),
             (_, Request::Resume(_) | Request::Hashed(_) | Request::Stored) => (),
         }
     }
 
     /// Keeps a finished transfer for a peer that has missed the last message.
-    fn linger(&mut self, port: &mut Port<'_>) {
-        port.out.notify(Notification::Done);
+    fn linger(&mut self, output: &mut Output<'_>) {
+        output.out.notify(Notification::Done);
         if let Phase::Receiving(receiver) = &self.phase {
             self.phase = Phase::Stored(receiver.view());
         }
-        self.patience = document::LINGER;
-        port.out.arm(Timer::Silence, self.patience);
+        self.idle_timeout = compat::LINGER;
+        output.out.arm(Timer::Idle, self.idle_timeout);
     }
 
     /// Stores the file if the hashes are equal. Begins again if earlier bytes may be wrong.
-    fn verify(&mut self, port: &mut Port<'_>) {
+    fn verify(&mut self, output: &mut Output<'_>) {
         let Phase::Receiving(receiver) = &self.phase else { return };
-        match receiver.is_whole() {
+        match receiver.hashes_match() {
             None => (),
-            Some(true) => port.out.notify(Notification::Store),
+            Some(true) => output.out.notify(Notification::Store),
             Some(false) if receiver.from == 0 => {
                 let reason = "the file has changed while it was sent: send it again".to_owned();
-                self.handle(Request::Fail(reason), port);
+                self.on_request(Request::Fail(reason), output);
             }
             Some(false) => {
-                port.out.notify(Notification::Discard);
-                match self.side {
-                    Side::Client { .. } => self.greet_again(port),
-                    Side::Server { .. } | Side::Document(_) => {
-                        port.send(Message::Unknown);
-                        port.out.notify(Notification::Closed);
+                output.out.notify(Notification::Discard);
+                match self.role {
+                    Role::Client { .. } => self.restart_handshake(output),
+                    Role::Server { .. } | Role::Compat(_) => {
+                        output.send(Message::StatelessReset);
+                        output.out.notify(Notification::Closed);
                     }
                 }
             }
         }
     }
 
-    /// Gives up when the peer has been silent for too long.
-    fn check_silence(&mut self, now: Duration, port: &mut Port<'_>) {
-        let left = (self.heard_at + self.patience).saturating_sub(now);
+    /// Ends the transfer if the idle timeout has expired.
+    fn check_idle_timeout(&mut self, now: Duration, output: &mut Output<'_>) {
+        let left = (self.last_received_at + self.idle_timeout).saturating_sub(now);
         if !left.is_zero() {
-            return port.out.arm(Timer::Silence, left);
+            return output.out.arm(Timer::Idle, left);
         }
-        match (&self.phase, &self.side) {
-            (Phase::Stored(_), _) => port.out.notify(Notification::Closed),
-            (Phase::ReceivingFromDocument(receiver), _) if receiver.is_stored => {
-                port.out.notify(Notification::Closed);
+        match (&self.phase, &self.role) {
+            (Phase::Stored(_), _) => output.out.notify(Notification::Closed),
+            (Phase::CompatReceiving(receiver), _) if receiver.is_stored => {
+                output.out.notify(Notification::Closed);
             }
             // The client has left, and its last message was lost.
-            (Phase::Sending(sender), Side::Server { .. }) if sender.has_arrived() => {
-                port.out.notify(Notification::Done);
-                port.out.notify(Notification::Closed);
+            (Phase::Sending(sender), Role::Server { .. }) if sender.is_fully_acked() => {
+                output.out.notify(Notification::Done);
+                output.out.notify(Notification::Closed);
             }
             _ => {
-                let seconds = self.patience.as_secs_f32();
-                port.out.notify(Notification::Failed(format!("no answer for {seconds} s")));
+                let seconds = self.idle_timeout.as_secs_f32();
+                output.out.notify(Notification::Failed(format!("no response for {seconds} s")));
             }
         }
     }
 }
 
 impl Phase {
-    fn receive_document(&mut self, now: Duration, message: document::Message, port: &mut Port<'_>) {
-        use document::Message::{Ack, Data, Start};
+    fn receive_compat(&mut self, now: Duration, message: compat::Message, output: &mut Output<'_>) {
+        use compat::Message::{Ack, Data, Start};
         match (self, message) {
-            (Self::SendingToDocument(sender), Ack { next, buffer, .. }) => {
-                sender.acknowledge(now, next, buffer, port);
+            (Self::CompatSending(sender), Ack { next, buffer, .. }) => {
+                sender.on_ack(now, next, buffer, output);
             }
-            (Self::ReceivingFromDocument(receiver), Start { .. }) => receiver.start(port),
-            (Self::ReceivingFromDocument(receiver), Data { seqno, part, .. }) => {
-                receiver.receive(now, seqno, part, port);
+            (Self::CompatReceiving(receiver), Start { .. }) => receiver.start(output),
+            (Self::CompatReceiving(receiver), Data { seqno, chunk, .. }) => {
+                receiver.receive(now, seqno, chunk, output);
             }
             _ => (),
         }
@@ -600,33 +638,41 @@ impl Protocol for Transfer {
     type View = View;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
-        let port = &mut Port { out, peer: self.peer, id: self.id };
+        let output = &mut Output { out, peer: self.peer, id: self.id };
         match (input, &mut self.phase) {
             (Input::Start, _) => {
-                self.heard_at = now;
-                self.open(port);
+                self.last_received_at = now;
+                self.open(output);
             }
             (Input::Message(_, packet), _) => {
                 if self.is_addressed_by(&packet) {
-                    self.receive(now, packet.message, port);
+                    self.receive(now, packet.message, output);
                 }
             }
-            (Input::Request(request), _) => self.handle(request, port),
-            (Input::Timeout(Timer::Silence), _) => self.check_silence(now, port),
-            (Input::Timeout(Timer::Retry), Phase::Greeting(_)) => self.greet(port),
-            (Input::Timeout(Timer::Retry), Phase::Sending(sender)) => sender.retry(now, port),
-            (Input::Timeout(Timer::Retry), Phase::SendingToDocument(sender)) => sender.retry(port),
-            (Input::Timeout(Timer::Retry), Phase::Receiving(receiver)) => {
-                if self.heard_at + ASK_INTERVAL <= now {
-                    port.send(Message::Begin(receiver.from));
-                }
-                port.out.arm(Timer::Retry, ASK_INTERVAL);
+            (Input::Request(request), _) => self.on_request(request, output),
+            (Input::Timeout(Timer::Idle), _) => self.check_idle_timeout(now, output),
+            (Input::Timeout(Timer::Retransmit), Phase::Handshake(_)) => {
+                self.send_client_hello(output)
             }
-            (Input::Timeout(Timer::Send), Phase::Sending(sender)) => sender.transmit(now, port),
-            (Input::Timeout(Timer::Ack), Phase::Receiving(receiver)) => receiver.acknowledge(port),
-            (Input::Timeout(Timer::Send), Phase::SendingToDocument(sender)) => sender.send(port),
-            (Input::Timeout(Timer::Ack), Phase::ReceivingFromDocument(receiver)) => {
-                receiver.acknowledge(port);
+            (Input::Timeout(Timer::Retransmit), Phase::Sending(sender)) => {
+                sender.on_loss_detection_timeout(now, output)
+            }
+            (Input::Timeout(Timer::Retransmit), Phase::CompatSending(sender)) => {
+                sender.on_timeout(output)
+            }
+            (Input::Timeout(Timer::Retransmit), Phase::Receiving(receiver)) => {
+                if self.last_received_at + SEND_FROM_INTERVAL <= now {
+                    output.send(Message::SendFrom(receiver.from));
+                }
+                output.out.arm(Timer::Retransmit, SEND_FROM_INTERVAL);
+            }
+            (Input::Timeout(Timer::Pacing), Phase::Sending(sender)) => sender.transmit(now, output),
+            (Input::Timeout(Timer::Ack), Phase::Receiving(receiver)) => {
+                receiver.acknowledge(output)
+            }
+            (Input::Timeout(Timer::Pacing), Phase::CompatSending(sender)) => sender.send(output),
+            (Input::Timeout(Timer::Ack), Phase::CompatReceiving(receiver)) => {
+                receiver.acknowledge(output);
             }
             (Input::Timeout(_) | Input::Unreachable(_), _) => (),
         }

@@ -1,20 +1,21 @@
-//! The messages between two ends of ours. All but [`Message::Data`] and a greeting with a long name
-//! fit the shortest datagram of `path.rs`, so that only the direction of the file needs probes.
+//! The messages of the windowed protocol. All but [`Message::Data`] and a [`ClientHello`] with a
+//! long name fit the smallest datagram of `mtu.rs`, so only the direction of the file needs MTU
+//! probes.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Part, View, document};
+use crate::{Chunk, View, compat};
 
 /// A message, and the transfer that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Packet {
-    /// The number of the greeting until the server has named the session.
+    /// The connection id: chosen by the client for the handshake, and by the server after it.
     pub id: u64,
     /// The content.
     pub message: Message,
 }
 
-/// What a file keeps beside its bytes.
+/// The metadata of a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attributes {
     /// A directory is sent without bytes, and received as the list of its entries.
@@ -29,94 +30,95 @@ pub struct Attributes {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// To send a file.
+    /// Uploads a file.
     Put {
         /// Its name at the server.
         name: String,
-        /// Its bytes.
+        /// Its size in bytes.
         size: u64,
         /// Its kind, mode and time.
         attributes: Attributes,
         /// Whether to continue an earlier transfer.
         resume: bool,
     },
-    /// To receive a file.
+    /// Downloads a file.
     Get {
         /// Its name at the server. The empty name is the server's directory.
         name: String,
     },
 }
 
-/// The first message of a client.
+/// The first message of the handshake, from the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Greeting {
+pub struct ClientHello {
     /// The request.
     pub action: Action,
-    /// The bytes that the driver adds to each part of the file.
+    /// The header bytes that the driver adds to each chunk of the file.
     pub overhead: u64,
-    /// The most bytes per second.
-    pub limit: Option<u64>,
+    /// The maximum rate, in bytes per second.
+    pub rate_limit: Option<u64>,
 }
 
-/// The answer to a greeting.
+/// The server's response to a [`ClientHello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Welcome {
-    /// Names the transfer from now on. A client with a forged address does not learn it, and
-    /// therefore cannot make the server send a file there.
-    pub session: u64,
-    /// The bytes of the file.
+pub struct ServerHello {
+    /// The connection id from now on. It also validates the address (RFC 9000, section 8.1): a
+    /// client with a spoofed address does not learn it, and so cannot make the server send a file
+    /// there.
+    pub connection_id: u64,
+    /// The size of the file in bytes.
     pub size: u64,
     /// The kind, mode and time of the file.
     pub attributes: Attributes,
-    /// The first byte that the server wants.
+    /// The offset from which the server wants the file.
     pub from: u64,
-    /// The most bytes per second.
-    pub limit: Option<u64>,
+    /// The maximum rate, in bytes per second.
+    pub rate_limit: Option<u64>,
 }
 
-/// A message between two ends.
+/// A message between a client and a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Message {
-    /// A client asks.
-    Greet(Greeting),
-    /// The server agrees.
-    Welcome(Welcome),
-    /// The client wants the file from this byte on. Repeated when the server is silent.
-    Begin(u64),
-    /// A part of the file.
+    /// The client requests a transfer.
+    ClientHello(ClientHello),
+    /// The server accepts the transfer.
+    ServerHello(ServerHello),
+    /// The receiver requests the file from this offset. It is repeated while no data arrives.
+    SendFrom(u64),
+    /// A chunk of the file.
     #[serde(skip)]
     Data {
-        /// Unique to each packet, also when the same bytes are sent again.
-        number: u64,
-        /// The sender has forgotten the packets before this one.
-        least: u64,
+        /// Unique to each packet, also when its bytes are retransmitted (RFC 9000, section 12.3).
+        packet_number: u64,
+        /// The sender no longer waits for acknowledgements of packets before this one.
+        least_unacked: u64,
         /// The position of the bytes in the file.
-        to: u64,
+        offset: u64,
         /// The bytes.
-        part: Part,
+        chunk: Chunk,
     },
-    /// Packets that have arrived.
+    /// A selective acknowledgement.
     Ack {
-        /// Their numbers as start and end (exclusive), the highest first.
+        /// The ranges of packet numbers as start and end (exclusive), the highest first.
         ranges: Vec<(u64, u64)>,
     },
-    /// The view of the sender, for the observers of the receiver.
+    /// The statistics of the sender, which the receiver shows to its observers.
     Progress(View),
-    /// Everything has arrived. Repeated until the file is stored.
-    Whole {
-        /// Of the whole file. `None` while the sender computes it.
+    /// Every byte is acknowledged. It is repeated until the file is stored.
+    Fin {
+        /// The hash of the whole file. `None` while the sender computes it.
         hash: Option<String>,
     },
-    /// The file has its name.
+    /// The file is durable under its final name.
     Stored,
-    /// The transfer fails.
-    Refused(String),
+    /// The transfer is rejected or has failed, for this reason.
+    ConnectionClose(String),
     /// The client stops, and may resume later.
     Interrupted,
-    /// The server knows no such transfer. It may have restarted.
-    Unknown,
-    /// A message of the document, which has no id.
+    /// The server has no state for this connection id, for example after a restart.
+    StatelessReset,
+    /// A message of the stop-and-wait protocol, which has no connection id.
     #[serde(skip)]
-    Document(document::Message),
+    Compat(compat::Message),
 }

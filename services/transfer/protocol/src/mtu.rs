@@ -1,31 +1,31 @@
 //! Path MTU discovery by the sender (RFC 8899). It needs no ICMP, which firewalls often drop.
 //!
-//! The sender begins with datagrams that almost every path carries. A probe is one longer packet of
-//! the file: if it is acknowledged, all packets become that long. When several timeouts follow each
-//! other, the path may have become a black hole for long datagrams, so the sender returns to short
-//! ones and searches again.
+//! The sender begins with datagrams that almost every path carries. A probe is one larger data
+//! packet: if it is acknowledged, all packets become that large. After several consecutive timeouts
+//! the path may have become a black hole for large datagrams, so the sender returns to small ones
+//! and searches again.
 
 use std::time::Duration;
 
-use crate::ranges::Ranges;
+use crate::ranges::RangeSet;
 
-/// The first size of datagrams (`BASE_PLPMTU`), in bytes after the UDP header.
-pub(crate) const BASE: u64 = 1_200;
-/// It passes IPv4 links with an MTU of 576.
-const MIN: u64 = 512;
+/// The initial size of datagrams, in bytes after the UDP header.
+pub(crate) const BASE_PLPMTU: u64 = 1_200;
+/// The minimum size of datagrams. It fits IPv4 links with an MTU of 576.
+const MIN_PLPMTU: u64 = 512;
 /// The sizes to probe, in this order. The first three fill a packet of Ethernet, of WireGuard and
 /// of the smallest IPv6 link.
-const SIZES: [u64; 6] = [1_452, 1_372, 1_232, BASE, 960, MIN];
-/// So many lost probes rule a size out, and so many timeouts mean a black hole (`MAX_PROBES`).
+const PROBE_SIZES: [u64; 6] = [1_452, 1_372, 1_232, BASE_PLPMTU, 960, MIN_PLPMTU];
+/// This many lost probes rule a size out, and this many timeouts indicate a black hole.
 const MAX_PROBES: u32 = 3;
-/// The pause between two searches (`PMTU_RAISE_TIMER`).
+/// The time between two searches (`PMTU_RAISE_TIMER`).
 const RAISE_INTERVAL: Duration = Duration::from_secs(30);
-/// A probe needs so many packets after it, because their acknowledgements reveal its loss.
-const FOLLOWERS: u64 = 8;
+/// A probe needs this many packets after it, because their acknowledgements reveal its loss.
+const PACKETS_AFTER_PROBE: u64 = 8;
 
 #[derive(Debug)]
-pub(crate) struct Path {
-    /// The bytes of a datagram that are not those of the file.
+pub(crate) struct MtuDiscovery {
+    /// The header bytes of a datagram.
     overhead: u64,
     /// The size of datagrams (`PLPMTU`).
     size: u64,
@@ -39,11 +39,11 @@ pub(crate) struct Path {
     timeouts: u32,
 }
 
-impl Path {
+impl MtuDiscovery {
     pub(crate) fn new(overhead: u64) -> Self {
         Self {
-            overhead: overhead.min(MIN / 2),
-            size: BASE,
+            overhead: overhead.min(MIN_PLPMTU / 2),
+            size: BASE_PLPMTU,
             candidate: 0,
             lost_probes: 0,
             probe: None,
@@ -56,16 +56,16 @@ impl Path {
         self.size
     }
 
-    /// The bytes of the file in a packet that is no probe.
+    /// Returns the payload length of a packet that is not a probe.
     pub(crate) fn length(&self) -> u64 {
         self.size - self.overhead
     }
 
-    /// The bytes of the file in the packet with this number. It becomes a probe if one is due.
-    pub(crate) fn next_length(&mut self, now: Duration, number: u64, pending: &Ranges) -> u64 {
-        let size = SIZES[self.candidate];
+    /// Returns the payload length of the packet with this number. It becomes a probe if one is due.
+    pub(crate) fn next_length(&mut self, now: Duration, number: u64, pending: &RangeSet) -> u64 {
+        let size = PROBE_SIZES[self.candidate];
         let is_due = self.size < size && self.probe.is_none() && self.search_at <= now;
-        if is_due && FOLLOWERS * size <= pending.first_length() {
+        if is_due && PACKETS_AFTER_PROBE * size <= pending.first_length() {
             self.probe = Some(number);
             return size - self.overhead;
         }
@@ -75,8 +75,8 @@ impl Path {
     pub(crate) fn on_ack(&mut self, now: Duration, number: u64) {
         self.timeouts = 0;
         if self.probe == Some(number) {
-            self.size = SIZES[self.candidate];
-            self.search_again(now + RAISE_INTERVAL);
+            self.size = PROBE_SIZES[self.candidate];
+            self.restart_search(now + RAISE_INTERVAL);
         }
     }
 
@@ -87,8 +87,8 @@ impl Path {
         self.lost_probes += 1;
         if self.lost_probes == MAX_PROBES {
             (self.candidate, self.lost_probes) = (self.candidate + 1, 0);
-            if SIZES[self.candidate] <= self.size {
-                self.search_again(now + RAISE_INTERVAL);
+            if PROBE_SIZES[self.candidate] <= self.size {
+                self.restart_search(now + RAISE_INTERVAL);
             }
         }
     }
@@ -98,12 +98,12 @@ impl Path {
     pub(crate) fn on_timeout(&mut self, now: Duration) {
         self.timeouts += 1;
         if self.timeouts.is_multiple_of(MAX_PROBES) {
-            self.size = if self.size > BASE { BASE } else { MIN };
-            self.search_again(now);
+            self.size = if self.size > BASE_PLPMTU { BASE_PLPMTU } else { MIN_PLPMTU };
+            self.restart_search(now);
         }
     }
 
-    fn search_again(&mut self, at: Duration) {
+    fn restart_search(&mut self, at: Duration) {
         (self.candidate, self.lost_probes, self.probe, self.search_at) = (0, 0, None, at);
     }
 }

@@ -2,40 +2,41 @@
 
 use std::collections::BTreeMap;
 
-use crate::Part;
+use crate::Chunk;
 
 /// Disjoint ranges by their start, with their end (exclusive).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ranges(BTreeMap<u64, u64>);
+pub(crate) struct RangeSet(BTreeMap<u64, u64>);
 
-impl Ranges {
+impl RangeSet {
     pub(crate) fn of(start: u64, end: u64) -> Self {
         Self((start < end).then_some((start, end)).into_iter().collect())
     }
 
     /// Adds the numbers from `start` to `end` (exclusive). Returns false if none of them is new.
     pub(crate) fn insert(&mut self, mut start: u64, mut end: u64) -> bool {
-        let before = self.0.range(..=start).next_back().filter(|(_, reach)| start <= **reach);
-        if end <= before.map_or(start, |(_, reach)| *reach) {
+        let before =
+            self.0.range(..=start).next_back().filter(|(_, range_end)| start <= **range_end);
+        if end <= before.map_or(start, |(_, range_end)| *range_end) {
             return false;
         }
         start = before.map_or(start, |(before, _)| *before);
-        while let Some((&next, &reach)) = self.0.range(start + 1..=end).next() {
+        while let Some((&next, &range_end)) = self.0.range(start + 1..=end).next() {
             self.0.remove(&next);
-            end = end.max(reach);
+            end = end.max(range_end);
         }
         self.0.insert(start, end);
         true
     }
 
-    /// Removes and returns the smallest numbers that follow each other, at most `length` of them.
-    pub(crate) fn take_first(&mut self, length: u64) -> Option<Part> {
-        let (at, end) = self.0.pop_first()?;
-        let length = length.min(end - at);
-        if at + length < end {
-            self.0.insert(at + length, end);
+    /// Removes and returns the first contiguous numbers, at most `length` of them.
+    pub(crate) fn take_first(&mut self, length: u64) -> Option<Chunk> {
+        let (start, end) = self.0.pop_first()?;
+        let length = length.min(end - start);
+        if start + length < end {
+            self.0.insert(start + length, end);
         }
-        Some(Part { at, length })
+        Some(Chunk { start, length })
     }
 
     /// The length of the first range.
@@ -43,14 +44,14 @@ impl Ranges {
         self.0.first_key_value().map_or(0, |(start, end)| end - start)
     }
 
-    /// Removes all ranges that end at or before `least`.
-    pub(crate) fn forget_before(&mut self, least: u64) {
-        while self.0.first_key_value().is_some_and(|(_, end)| *end <= least) {
+    /// Removes all ranges that end at or before `bound`.
+    pub(crate) fn remove_before(&mut self, bound: u64) {
+        while self.0.first_key_value().is_some_and(|(_, end)| *end <= bound) {
             self.0.pop_first();
         }
     }
 
-    /// How many numbers follow each other from zero on.
+    /// Returns the length of the range that starts at zero.
     pub(crate) fn prefix(&self) -> u64 {
         self.0.get(&0).copied().unwrap_or_default()
     }
@@ -61,7 +62,7 @@ impl Ranges {
     }
 
     /// The ranges, the highest first.
-    pub(crate) fn newest(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(crate) fn descending(&self) -> impl Iterator<Item = (u64, u64)> {
         self.0.iter().rev().map(|(start, end)| (*start, *end))
     }
 }
@@ -72,21 +73,21 @@ mod tests {
 
     #[test]
     fn neighbours_join() {
-        let mut ranges = Ranges::of(5, 7);
+        let mut ranges = RangeSet::of(5, 7);
         assert!([8, 0, 7, 1].into_iter().all(|number| ranges.insert(number, number + 1)));
         assert!([0, 5, 8].into_iter().all(|number| !ranges.insert(number, number + 1)));
-        assert_eq!(ranges.newest().collect::<Vec<_>>(), [(5, 9), (0, 2)]);
-        let first = Some(Part { at: 0, length: 1 });
+        assert_eq!(ranges.descending().collect::<Vec<_>>(), [(5, 9), (0, 2)]);
+        let first = Some(Chunk { start: 0, length: 1 });
         assert_eq!((ranges.prefix(), ranges.take_first(1), ranges.prefix()), (2, first, 0));
-        ranges.forget_before(8);
-        assert_eq!(ranges.newest().collect::<Vec<_>>(), [(5, 9)]);
+        ranges.remove_before(8);
+        assert_eq!(ranges.descending().collect::<Vec<_>>(), [(5, 9)]);
     }
 
     #[test]
     fn overlapping_ranges_join() {
-        let mut ranges = Ranges::of(10, 20);
+        let mut ranges = RangeSet::of(10, 20);
         assert!(ranges.insert(30, 40) && ranges.insert(50, 60) && ranges.insert(15, 55));
         assert!(!ranges.insert(12, 60) && !ranges.insert(3, 3));
-        assert_eq!(ranges.take_first(100), Some(Part { at: 10, length: 50 }));
+        assert_eq!(ranges.take_first(100), Some(Chunk { start: 10, length: 50 }));
     }
 }

@@ -1,37 +1,37 @@
-//! The receiving end: writes every part where it belongs, and reports the numbers of the packets
-//! that have arrived.
+//! The receiver. It writes every chunk at its offset, and acknowledges ranges of packet numbers,
+//! like the ACK frames of QUIC (RFC 9000, section 19.3).
 
 use std::time::Duration;
 
-use crate::ranges::Ranges;
-use crate::{Message, Part, Port, Record, Timer, View};
+use crate::ranges::RangeSet;
+use crate::{Chunk, Message, Output, Record, Timer, View};
 
-/// Ranges that are reported at once. Older ones were in earlier acknowledgements.
-const REPORT_LIMIT: usize = 64;
-/// Ranges in one message. It then fits the shortest datagram, whatever the way back carries.
-pub(crate) const ACK_LIMIT: usize = 16;
-/// Gaps that are kept track of. With more of them new parts are ignored, so that a hostile sender
-/// cannot fill the memory.
-const GAP_LIMIT: usize = 65_536;
+/// The maximum number of ranges that are acknowledged at once. Older ones were acknowledged before.
+const MAX_ACKED_RANGES: usize = 64;
+/// The maximum number of ranges in one message, so that it fits the smallest datagram.
+pub(crate) const MAX_RANGES_PER_ACK: usize = 16;
+/// The maximum number of gaps. Beyond it new chunks are ignored, so that a hostile sender cannot
+/// exhaust the memory.
+const MAX_GAPS: usize = 65_536;
 
 #[derive(Debug)]
 pub(crate) struct Receiver {
     size: u64,
-    /// Bytes of the file.
-    received: Ranges,
-    /// Packets. A repeated one is ignored, as is one from before the sender's oldest.
-    numbers: Ranges,
-    least: u64,
+    /// The received bytes of the file.
+    received: RangeSet,
+    /// The received packet numbers. Duplicates, and numbers below `least_unacked`, are ignored.
+    packet_numbers: RangeSet,
+    least_unacked: u64,
     is_ack_due: bool,
-    /// Bytes from the beginning that the driver remembers.
+    /// The length of the prefix that the driver has recorded for resumption.
     progress: u64,
-    /// The last view of the sender.
+    /// The last statistics of the sender.
     pub(crate) sender: View,
     /// Where the transfer began or was resumed.
     pub(crate) from: u64,
-    /// Of the bytes that are here, once the driver has computed it.
+    /// The hash of the received bytes, once the driver has computed it.
     pub(crate) hash: Option<String>,
-    /// Of the sender's file, once it is known.
+    /// The hash of the sender's file, once it is known.
     pub(crate) expected: Option<String>,
 }
 
@@ -40,9 +40,9 @@ impl Receiver {
         let from = from.min(size);
         Self {
             size,
-            received: Ranges::of(0, from),
-            numbers: Ranges::default(),
-            least: 0,
+            received: RangeSet::of(0, from),
+            packet_numbers: RangeSet::default(),
+            least_unacked: 0,
             is_ack_due: false,
             progress: from,
             sender: View::default(),
@@ -54,55 +54,58 @@ impl Receiver {
 
     pub(crate) fn receive(
         &mut self,
-        (number, least): (u64, u64),
-        to: u64,
-        part: Part,
-        port: &mut Port<'_>,
+        packet_number: u64,
+        least_unacked: u64,
+        offset: u64,
+        chunk: Chunk,
+        output: &mut Output<'_>,
     ) {
-        self.least = self.least.max(least);
-        self.numbers.forget_before(self.least);
-        let fits = to <= self.size && part.length <= self.size - to;
-        let has_room = self.received.count().max(self.numbers.count()) < GAP_LIMIT;
-        if !fits || !has_room || number < self.least {
+        self.least_unacked = self.least_unacked.max(least_unacked);
+        self.packet_numbers.remove_before(self.least_unacked);
+        let fits = offset <= self.size && chunk.length <= self.size - offset;
+        let has_room = self.received.count().max(self.packet_numbers.count()) < MAX_GAPS;
+        if !fits || !has_room || packet_number < self.least_unacked {
             return;
         }
-        if !self.numbers.insert(number, number.saturating_add(1)) {
+        if !self.packet_numbers.insert(packet_number, packet_number.saturating_add(1)) {
             return;
         }
-        // Parts overlap when their length has changed. Bytes that may be hashed are not replaced.
-        let known = self.reached().saturating_sub(to);
-        if self.received.insert(to, to + part.length) {
-            let part = Part { at: part.at + known, length: part.length - known };
-            port.out.persist(Record::Write { to: to + known, part });
+        // Chunks overlap after the MTU has changed. Bytes that may already be hashed are not
+        // rewritten.
+        let known = self.reached().saturating_sub(offset);
+        if self.received.insert(offset, offset + chunk.length) {
+            let chunk = Chunk { start: chunk.start + known, length: chunk.length - known };
+            output.out.persist(Record::Write { offset: offset + known, chunk });
         }
-        // The driver fires timers after it has passed on everything that has arrived, so one
-        // acknowledgement answers a whole batch.
+        // The driver fires timers after it has passed on all received datagrams, so one
+        // acknowledgement covers a whole batch.
         if !self.is_ack_due {
             self.is_ack_due = true;
-            port.out.arm(Timer::Ack, Duration::ZERO);
+            output.out.arm(Timer::Ack, Duration::ZERO);
         }
     }
 
-    pub(crate) fn acknowledge(&mut self, port: &mut Port<'_>) {
+    pub(crate) fn acknowledge(&mut self, output: &mut Output<'_>) {
         self.is_ack_due = false;
-        // First, so that a restarted receiver asks for nothing that it has acknowledged in order.
+        // Progress is recorded first, so that a restarted receiver does not request bytes that it
+        // has acknowledged in order.
         if self.progress < self.received.prefix() {
             self.progress = self.received.prefix();
-            port.out.persist(Record::Progress(self.reached()));
+            output.out.persist(Record::Progress(self.reached()));
         }
-        let ranges = self.numbers.newest().take(REPORT_LIMIT).collect::<Vec<_>>();
-        // The oldest first, or the sender would take them for lost.
-        for ranges in ranges.chunks(ACK_LIMIT).rev() {
-            port.send(Message::Ack { ranges: ranges.to_vec() });
+        let ranges = self.packet_numbers.descending().take(MAX_ACKED_RANGES).collect::<Vec<_>>();
+        // The oldest ranges go first, or the sender would declare them lost.
+        for ranges in ranges.chunks(MAX_RANGES_PER_ACK).rev() {
+            output.send(Message::Ack { ranges: ranges.to_vec() });
         }
     }
 
     /// Whether the hashes are equal, once both are known.
-    pub(crate) fn is_whole(&self) -> Option<bool> {
+    pub(crate) fn hashes_match(&self) -> Option<bool> {
         Some(self.hash.as_ref()? == self.expected.as_ref()?)
     }
 
-    /// The bytes up to here have arrived.
+    /// Returns the length of the contiguous prefix that has arrived.
     pub(crate) fn reached(&self) -> u64 {
         self.received.prefix()
     }

@@ -1,248 +1,277 @@
-//! The sending end: every packet has a number of its own, and the numbers that the receiver reports
-//! show which bytes are lost. Loss detection is that of QUIC (RFC 9002, section 6).
+//! The sender. Every packet has a new packet number, also a retransmission, and the acknowledged
+//! numbers show which bytes are lost. Loss detection is that of QUIC (RFC 9002, section 6).
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::bbr::{Bbr, Snapshot};
-use crate::path::Path;
-use crate::ranges::Ranges;
-use crate::receiver::ACK_LIMIT;
-use crate::{Message, Part, Port, Timer, View};
+use crate::bbr::{Bbr, DeliveryState};
+use crate::mtu::MtuDiscovery;
+use crate::ranges::RangeSet;
+use crate::receiver::MAX_RANGES_PER_ACK;
+use crate::{Chunk, Message, Output, Timer, View};
 
-/// A packet is lost when one that was sent so many later has arrived (RFC 9002, 6.1.1).
+/// A packet is lost when one this many numbers later is acknowledged (RFC 9002, 6.1.1).
 const PACKET_THRESHOLD: u64 = 3;
-/// Timers of an operating system are no finer.
+/// The assumed granularity of timers (`kGranularity`).
 const GRANULARITY: Duration = Duration::from_millis(1);
-/// The longest pause between two probes of a silent receiver.
-const PROBE_LIMIT: Duration = Duration::from_millis(500);
-/// How often the observers of the receiver see what the sender sees.
-const VIEW_INTERVAL: Duration = Duration::from_millis(50);
-const FIRST_ROUND_TRIP: Duration = Duration::from_millis(100);
+/// The maximum probe timeout (PTO).
+const MAX_PTO: Duration = Duration::from_millis(500);
+/// The interval between two `Progress` messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+const INITIAL_RTT: Duration = Duration::from_millis(100);
+
+/// The estimate of the round-trip time (RFC 9002, 5.3).
+#[derive(Clone, Copy, Debug)]
+struct RttEstimate {
+    smoothed_rtt: Duration,
+    rttvar: Duration,
+}
+
+impl RttEstimate {
+    fn new(sample: Duration) -> Self {
+        Self { smoothed_rtt: sample, rttvar: sample / 2 }
+    }
+}
 
 #[derive(Debug)]
-struct Sent {
-    part: Part,
-    at: Duration,
-    snapshot: Snapshot,
+struct SentPacket {
+    chunk: Chunk,
+    time_sent: Duration,
+    delivery_state: DeliveryState,
 }
 
 #[derive(Debug)]
 pub(crate) struct Sender {
     size: u64,
-    path: Path,
+    mtu: MtuDiscovery,
     /// Bytes to send, lost ones included.
-    pending: Ranges,
-    /// Packets by their number, from `least` on; `None` for those that arrived or are lost.
-    sent: VecDeque<Option<Sent>>,
-    least: u64,
+    pending: RangeSet,
+    /// Packets by number, from `least_unacked` on; `None` for acknowledged and lost ones.
+    sent: VecDeque<Option<SentPacket>>,
+    least_unacked: u64,
     /// Bytes in the packets of `sent`.
     in_flight: u64,
-    /// The highest number that has arrived.
-    largest: u64,
+    /// The largest acknowledged packet number.
+    largest_acked: u64,
     /// When a packet was last sent or acknowledged.
     active_at: Duration,
-    /// Probes since the receiver last answered.
-    probes: u32,
-    /// Smoothed, and its mean deviation (RFC 9002, 5.3).
-    round_trip: Option<(Duration, Duration)>,
+    /// The number of probe timeouts since the last acknowledgement.
+    pto_count: u32,
+    /// `None` before the first RTT sample.
+    rtt: Option<RttEstimate>,
     bbr: Bbr,
-    /// The next packet may leave then.
-    departure: Duration,
+    /// The earliest time at which the pacer allows the next packet.
+    next_send_at: Duration,
     /// Bytes per second.
-    limit: f64,
-    /// The end of the last part of the file that was sent.
+    rate_limit: f64,
+    /// The end of the highest chunk that was sent.
     reached: u64,
     lost: u64,
-    shown_at: Duration,
-    /// Of the whole file, once the driver has computed it.
+    progress_sent_at: Duration,
+    /// The hash of the whole file, once the driver has computed it.
     pub(crate) hash: Option<String>,
 }
 
 impl Sender {
-    /// A sender of the last bytes of a file.
-    pub(crate) fn new(now: Duration, bytes: Range<u64>, path: Path, limit: Option<u64>) -> Self {
+    /// Creates a sender of these bytes, which reach to the end of the file.
+    pub(crate) fn new(
+        now: Duration,
+        bytes: Range<u64>,
+        mtu: MtuDiscovery,
+        rate_limit: Option<u64>,
+    ) -> Self {
         Self {
-            pending: Ranges::of(bytes.start, bytes.end),
+            pending: RangeSet::of(bytes.start, bytes.end),
             sent: VecDeque::new(),
-            least: 0,
+            least_unacked: 0,
             in_flight: 0,
-            largest: 0,
+            largest_acked: 0,
             active_at: now,
-            probes: 0,
-            round_trip: None,
+            pto_count: 0,
+            rtt: None,
             bbr: Bbr::new(),
-            departure: now,
-            limit: limit.map_or(f64::INFINITY, |limit| limit.max(1) as f64),
+            next_send_at: now,
+            rate_limit: rate_limit.map_or(f64::INFINITY, |rate_limit| rate_limit.max(1) as f64),
             reached: bytes.start.min(bytes.end),
             lost: 0,
-            shown_at: now,
+            progress_sent_at: now,
             hash: None,
             size: bytes.end,
-            path,
+            mtu,
         }
     }
 
-    /// Sends what the window and the rate allow, or the hash once every byte has arrived.
-    pub(crate) fn transmit(&mut self, now: Duration, port: &mut Port<'_>) {
+    /// Sends what the congestion window and the pacer allow.
+    pub(crate) fn transmit(&mut self, now: Duration, output: &mut Output<'_>) {
         let seconds = |bytes: f64| Duration::from_secs_f64(bytes / self.rate());
-        let burst = seconds(self.bbr.burst());
-        // A late timer may catch up with one more burst.
-        self.departure = self.departure.max(now.saturating_sub(2 * burst));
-        let window = self.bbr.window();
-        let has_room = |sender: &Self| (sender.in_flight as f64) < window;
-        while self.departure <= now && has_room(self) && self.pending.count() > 0 {
-            let length = self.path.next_length(now, self.next_number(), &self.pending);
-            self.send(now, length, port);
+        let send_quantum = seconds(self.bbr.send_quantum());
+        // A late timer may catch up with one more send quantum.
+        self.next_send_at = self.next_send_at.max(now.saturating_sub(2 * send_quantum));
+        let cwnd = self.bbr.cwnd();
+        let has_room = |sender: &Self| (sender.in_flight as f64) < cwnd;
+        while self.next_send_at <= now && has_room(self) && self.pending.count() > 0 {
+            let length = self.mtu.next_length(now, self.next_packet_number(), &self.pending);
+            self.send(now, length, output);
         }
         if self.pending.count() > 0 && has_room(self) {
-            port.out.arm(Timer::Send, (self.departure + burst).saturating_sub(now));
+            output.out.arm(Timer::Pacing, (self.next_send_at + send_quantum).saturating_sub(now));
         }
-        port.out.arm(Timer::Retry, self.retry_at().saturating_sub(now));
+        output.out.arm(Timer::Retransmit, self.loss_detection_deadline().saturating_sub(now));
     }
 
-    /// Sends the hash once every byte has arrived.
-    pub(crate) fn finish(&self, port: &mut Port<'_>) {
-        if self.has_arrived() {
-            port.send(Message::Whole { hash: self.hash.clone() });
+    /// Sends `Fin` with the hash if every byte is acknowledged.
+    pub(crate) fn send_fin(&self, output: &mut Output<'_>) {
+        if self.is_fully_acked() {
+            output.send(Message::Fin { hash: self.hash.clone() });
         }
     }
 
-    fn next_number(&self) -> u64 {
-        self.least + self.sent.len() as u64
+    fn next_packet_number(&self) -> u64 {
+        self.least_unacked + self.sent.len() as u64
     }
 
     /// Sends the first pending bytes, at most `length` of them.
-    fn send(&mut self, now: Duration, length: u64, port: &mut Port<'_>) {
-        let Some(part) = self.pending.take_first(length) else { return };
-        let number = self.next_number();
-        let snapshot = self.bbr.send(now, self.in_flight);
+    fn send(&mut self, now: Duration, length: u64, output: &mut Output<'_>) {
+        let Some(chunk) = self.pending.take_first(length) else { return };
+        let packet_number = self.next_packet_number();
+        let delivery_state = self.bbr.on_packet_sent(now, self.in_flight);
         self.active_at = now;
-        self.sent.push_back(Some(Sent { part, at: now, snapshot }));
-        self.in_flight += part.length;
-        self.reached = self.reached.max(part.at + part.length);
-        self.departure += Duration::from_secs_f64(part.length as f64 / self.rate());
-        port.send(Message::Data { number, least: self.least, to: part.at, part });
-    }
-
-    /// The receiver has the packets with these numbers.
-    pub(crate) fn acknowledge(
-        &mut self,
-        now: Duration,
-        ranges: &[(u64, u64)],
-        port: &mut Port<'_>,
-    ) {
-        let (mut bytes, mut newest) = (0, None);
-        for (start, end) in ranges.iter().take(ACK_LIMIT) {
-            let end = (*end).min(self.next_number());
-            for number in (*start).max(self.least)..end {
-                let slot = &mut self.sent[(number - self.least) as usize];
-                let Some(sent) = slot.take() else { continue };
-                bytes += sent.part.length;
-                self.path.on_ack(now, number);
-                if newest.as_ref().is_none_or(|(other, _)| *other < number) {
-                    newest = Some((number, sent));
-                }
-            }
-        }
-        (self.active_at, self.probes) = (now, 0);
-        if let Some((number, newest)) = newest {
-            self.largest = self.largest.max(number);
-            self.in_flight -= bytes;
-            self.measure_round_trip(now - newest.at);
-            self.find_losses(now);
-            let is_idle = self.pending.count() == 0;
-            self.bbr.acknowledge(now, bytes, &newest.snapshot, self.in_flight, is_idle);
-            self.finish(port);
-        }
-        if self.shown_at + VIEW_INTERVAL <= now {
-            self.shown_at = now;
-            port.send(Message::Progress(self.view()));
-        }
-        self.transmit(now, port);
-    }
-
-    fn measure_round_trip(&mut self, sample: Duration) {
-        self.round_trip = Some(match self.round_trip {
-            None => (sample, sample / 2),
-            Some((smoothed, deviation)) => {
-                ((7 * smoothed + sample) / 8, (3 * deviation + smoothed.abs_diff(sample)) / 4)
-            }
+        self.sent.push_back(Some(SentPacket { chunk, time_sent: now, delivery_state }));
+        self.in_flight += chunk.length;
+        self.reached = self.reached.max(chunk.start + chunk.length);
+        self.next_send_at += Duration::from_secs_f64(chunk.length as f64 / self.rate());
+        output.send(Message::Data {
+            packet_number,
+            least_unacked: self.least_unacked,
+            offset: chunk.start,
+            chunk,
         });
     }
 
-    /// Puts the bytes of lost packets back.
-    fn find_losses(&mut self, now: Duration) {
-        let patience = self.patience();
-        for (number, slot) in (self.least..self.largest).zip(&mut self.sent) {
-            let is_lost = |sent: &mut Sent| {
-                number + PACKET_THRESHOLD <= self.largest || sent.at + patience <= now
+    /// Handles an acknowledgement of these ranges of packet numbers (RFC 9002, A.7).
+    pub(crate) fn on_ack_received(
+        &mut self,
+        now: Duration,
+        ranges: &[(u64, u64)],
+        output: &mut Output<'_>,
+    ) {
+        let (mut bytes, mut newest) = (0, None);
+        for (start, end) in ranges.iter().take(MAX_RANGES_PER_ACK) {
+            let end = (*end).min(self.next_packet_number());
+            for packet_number in (*start).max(self.least_unacked)..end {
+                let slot = &mut self.sent[(packet_number - self.least_unacked) as usize];
+                let Some(sent) = slot.take() else { continue };
+                bytes += sent.chunk.length;
+                self.mtu.on_ack(now, packet_number);
+                if newest.as_ref().is_none_or(|(other, _)| *other < packet_number) {
+                    newest = Some((packet_number, sent));
+                }
+            }
+        }
+        (self.active_at, self.pto_count) = (now, 0);
+        if let Some((packet_number, newest)) = newest {
+            self.largest_acked = self.largest_acked.max(packet_number);
+            self.in_flight -= bytes;
+            self.update_rtt(now - newest.time_sent);
+            self.detect_lost_packets(now);
+            let is_app_limited = self.pending.count() == 0;
+            self.bbr.on_ack(now, bytes, &newest.delivery_state, self.in_flight, is_app_limited);
+            self.send_fin(output);
+        }
+        if self.progress_sent_at + PROGRESS_INTERVAL <= now {
+            self.progress_sent_at = now;
+            output.send(Message::Progress(self.view()));
+        }
+        self.transmit(now, output);
+    }
+
+    fn update_rtt(&mut self, sample: Duration) {
+        self.rtt = Some(match self.rtt {
+            None => RttEstimate::new(sample),
+            Some(RttEstimate { smoothed_rtt, rttvar }) => RttEstimate {
+                smoothed_rtt: (7 * smoothed_rtt + sample) / 8,
+                rttvar: (3 * rttvar + smoothed_rtt.abs_diff(sample)) / 4,
+            },
+        });
+    }
+
+    /// Declares packets lost, and queues their bytes for retransmission (RFC 9002, A.10).
+    fn detect_lost_packets(&mut self, now: Duration) {
+        let loss_delay = self.loss_delay();
+        for (packet_number, slot) in (self.least_unacked..self.largest_acked).zip(&mut self.sent) {
+            let is_lost = |sent: &mut SentPacket| {
+                packet_number + PACKET_THRESHOLD <= self.largest_acked
+                    || sent.time_sent + loss_delay <= now
             };
             if let Some(sent) = slot.take_if(is_lost) {
-                self.pending.insert(sent.part.at, sent.part.at + sent.part.length);
-                self.in_flight -= sent.part.length;
-                self.path.on_loss(now, number);
+                self.pending.insert(sent.chunk.start, sent.chunk.start + sent.chunk.length);
+                self.in_flight -= sent.chunk.length;
+                self.mtu.on_loss(now, packet_number);
                 self.lost += 1;
             }
         }
-        self.forget();
+        self.advance_least_unacked();
     }
 
-    fn forget(&mut self) {
+    fn advance_least_unacked(&mut self) {
         while let Some(None) = self.sent.front() {
             self.sent.pop_front();
-            self.least += 1;
+            self.least_unacked += 1;
         }
     }
 
-    /// A packet is lost when a later one arrived so long after it was sent (RFC 9002, 6.1.2).
-    fn patience(&self) -> Duration {
-        let (smoothed, _) = self.round_trip.unwrap_or((FIRST_ROUND_TRIP, Duration::ZERO));
-        (smoothed * 9 / 8).max(GRANULARITY)
+    /// Returns the time threshold: a packet is lost if it is this old and a later one is
+    /// acknowledged (RFC 9002, 6.1.2).
+    fn loss_delay(&self) -> Duration {
+        let smoothed_rtt = self.rtt.map_or(INITIAL_RTT, |rtt| rtt.smoothed_rtt);
+        (smoothed_rtt * 9 / 8).max(GRANULARITY)
     }
 
-    /// When a packet is lost, or when to probe a silent receiver (RFC 9002, 6.2).
-    fn retry_at(&self) -> Duration {
+    /// Returns when the loss detection timer expires: at the time threshold of the oldest packet,
+    /// or at the probe timeout (RFC 9002, 6.2).
+    fn loss_detection_deadline(&self) -> Duration {
         match self.sent.front() {
-            Some(Some(oldest)) if self.least < self.largest => oldest.at + self.patience(),
+            Some(Some(oldest)) if self.least_unacked < self.largest_acked => {
+                oldest.time_sent + self.loss_delay()
+            }
             Some(_) | None => {
-                let (smoothed, deviation) =
-                    self.round_trip.unwrap_or((FIRST_ROUND_TRIP, FIRST_ROUND_TRIP / 2));
-                let pause = smoothed + (4 * deviation).max(GRANULARITY) + GRANULARITY;
-                self.active_at + (pause * (1 << self.probes.min(16))).min(PROBE_LIMIT)
+                let RttEstimate { smoothed_rtt, rttvar } =
+                    self.rtt.unwrap_or(RttEstimate::new(INITIAL_RTT));
+                let pto = smoothed_rtt + (4 * rttvar).max(GRANULARITY) + GRANULARITY;
+                self.active_at + (pto * (1 << self.pto_count.min(16))).min(MAX_PTO)
             }
         }
     }
 
-    pub(crate) fn retry(&mut self, now: Duration, port: &mut Port<'_>) {
+    pub(crate) fn on_loss_detection_timeout(&mut self, now: Duration, output: &mut Output<'_>) {
         let lost = self.lost;
-        self.find_losses(now);
+        self.detect_lost_packets(now);
         if lost == self.lost {
-            self.probes += 1;
+            self.pto_count += 1;
             self.active_at = now;
-            // Beyond the window: its acknowledgement shows which others are lost.
-            if let Some(Sent { part, .. }) = self.sent.front_mut().and_then(Option::take) {
-                self.pending.insert(part.at, part.at + part.length);
-                self.in_flight -= part.length;
-                self.path.on_loss(now, self.least);
-                self.path.on_timeout(now);
+            // The probe may exceed the window. Its acknowledgement shows which packets are lost.
+            if let Some(SentPacket { chunk, .. }) = self.sent.front_mut().and_then(Option::take) {
+                self.pending.insert(chunk.start, chunk.start + chunk.length);
+                self.in_flight -= chunk.length;
+                self.mtu.on_loss(now, self.least_unacked);
+                self.mtu.on_timeout(now);
                 self.lost += 1;
-                self.forget();
-                self.send(now, self.path.length(), port);
+                self.advance_least_unacked();
+                self.send(now, self.mtu.length(), output);
             }
-            self.finish(port);
+            self.send_fin(output);
         }
-        self.transmit(now, port);
+        self.transmit(now, output);
     }
 
     /// Bytes per second.
     fn rate(&self) -> f64 {
-        self.bbr.pacing_rate().min(self.limit)
+        self.bbr.pacing_rate().min(self.rate_limit)
     }
 
-    /// Whether the receiver has every byte.
-    pub(crate) fn has_arrived(&self) -> bool {
+    /// Whether every byte is acknowledged.
+    pub(crate) fn is_fully_acked(&self) -> bool {
         self.pending.count() == 0 && self.in_flight == 0
     }
 
@@ -255,13 +284,13 @@ impl Sender {
         View {
             size: self.size,
             done: self.reached.saturating_sub(self.in_flight),
-            rate: self.bbr.bandwidth().min(self.limit) as u64,
-            window: self.bbr.window() as u64,
+            rate: self.bbr.bandwidth().min(self.rate_limit) as u64,
+            cwnd: self.bbr.cwnd() as u64,
             in_flight: self.in_flight,
-            round_trip_us: self.round_trip.map_or(0, |(smoothed, _)| smoothed.as_micros() as u64),
-            sent: self.next_number(),
+            smoothed_rtt_us: self.rtt.map_or(0, |rtt| rtt.smoothed_rtt.as_micros() as u64),
+            sent: self.next_packet_number(),
             lost: self.lost,
-            datagram: self.path.size(),
+            max_datagram_size: self.mtu.size(),
         }
     }
 }

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use command::bytes::shown;
-use transfer_protocol::{Action, Attributes, View, Welcome};
+use transfer_protocol::{Action, Attributes, ServerHello, View};
 
-use super::{Client, Summary, Watch, read_list, receive_list};
-use crate::end::Content;
-use crate::files::{Folder, Kind, attributes, check_name, list, open_regular};
+use super::{Client, OnProgress, Summary, read_list, receive_list};
+use crate::connection::Content;
+use crate::files::{Kind, RootDirectory, attributes, check_name, list, open_regular};
 use crate::partial::{Overwrite, Partial, ResumeLimit, Target, trim};
 
-/// A user's directory keeps so much of interrupted transfers.
+/// The limit on the interrupted transfers that are kept in a user's directory.
 const RESUME_LIMIT: ResumeLimit = ResumeLimit { files: 16, bytes: 64 << 30 };
 
 /// The options of [`Client::get`].
@@ -36,9 +36,9 @@ enum Step {
 /// A [`Client::get`] that is running.
 struct Download<'a> {
     client: &'a Client,
-    folder: Folder,
+    root: RootDirectory,
     options: GetOptions,
-    watch: Watch<'a>,
+    on_progress: OnProgress<'a>,
     summary: Summary,
 }
 
@@ -53,32 +53,37 @@ impl Client {
         path: &Path,
         name: &str,
         resume: bool,
-        watch: Watch<'_>,
+        on_progress: OnProgress<'_>,
     ) -> anyhow::Result<Summary> {
         if !path.is_dir() {
             let file = File::open(path).with_context(|| path.display().to_string())?;
-            return self.put(file, name, resume, watch);
+            return self.put(file, name, resume, on_progress);
         }
         // All steps first, because the server's directory may lie in this one.
         let (mut steps, mut all) = (Vec::new(), Summary::default());
         walk(path, name, &mut steps, &mut all)?;
         let (size, mut sent) = (all.bytes, 0);
         for step in steps {
-            let watch = &mut |view: &View| {
-                watch(&View { size, done: size.min(sent + view.done), ..view.clone() })
+            let on_progress = &mut |view: &View| {
+                on_progress(&View { size, done: size.min(sent + view.done), ..view.clone() })
             };
-            ensure!(watch(&View::default()), "interrupted");
+            ensure!(on_progress(&View::default()), "interrupted");
             match step {
                 Step::File(path, name) => {
                     let file = open_regular(&path).with_context(|| path.display().to_string())?;
-                    let summary = self.put(file, &name, resume, watch)?;
+                    let summary = self.put(file, &name, resume, on_progress)?;
                     all.is_unverified |= summary.is_unverified;
                     sent += summary.bytes;
                 }
                 Step::Directory(attributes, name) => {
                     let action = Action::Put { name, size: 0, attributes, resume: false };
-                    let receive = &mut |_: &Welcome| bail!("the server sends a file");
-                    self.run(action, Content::List(tempfile::tempfile()?, 0), watch, receive)?;
+                    let receive = &mut |_: &ServerHello| bail!("the server sends a file");
+                    self.run(
+                        action,
+                        Content::List(tempfile::tempfile()?, 0),
+                        on_progress,
+                        receive,
+                    )?;
                 }
             }
         }
@@ -89,22 +94,22 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The server does not answer or has no such file, the file changes meanwhile or cannot be
+    /// The server does not respond or has no such file, the file changes meanwhile or cannot be
     /// written, or a different one is already there.
     pub fn get(
         &self,
         name: &str,
         into: &Path,
         options: GetOptions,
-        watch: Watch<'_>,
+        on_progress: OnProgress<'_>,
     ) -> anyhow::Result<Summary> {
         check(name)?;
-        let folder = Folder::open(into).with_context(|| into.display().to_string())?;
+        let root = RootDirectory::open(into).with_context(|| into.display().to_string())?;
         let mut download =
-            Download { client: self, folder, options, watch, summary: Summary::default() };
+            Download { client: self, root, options, on_progress, summary: Summary::default() };
         let received = download.receive(name, name.rsplit('/').next().unwrap_or(name));
         // A directory that cannot be listed can still receive files.
-        let _ = trim(&download.folder, RESUME_LIMIT);
+        let _ = trim(&download.root, RESUME_LIMIT);
         received.map(|()| download.summary)
     }
 }
@@ -138,38 +143,42 @@ fn walk(path: &Path, name: &str, steps: &mut Vec<Step>, all: &mut Summary) -> an
 impl Download<'_> {
     /// Receives what the server has as `name`, and stores it as `local`.
     fn receive(&mut self, name: &str, local: &str) -> anyhow::Result<()> {
-        let Self { client, folder, options, watch, summary } = self;
+        let Self { client, root, options, on_progress, summary } = self;
         let overwrite = if options.force { Overwrite::Forced } else { Overwrite::Never };
         let mut found = None;
-        let receive = &mut |welcome: &Welcome| {
-            let (folder, name, size) = (folder.clone(), local.to_owned(), welcome.size);
-            let attributes = Some(welcome.attributes);
-            let target = Target { folder, name, size, attributes, overwrite };
+        let receive = &mut |server_hello: &ServerHello| {
+            let (root, name, size) = (root.clone(), local.to_owned(), server_hello.size);
+            let attributes = Some(server_hello.attributes);
+            let target = Target { root, name, size, attributes, overwrite };
             let is_repeated = found.replace(target.clone()).is_some();
             let mut partial = Partial::new(target)?;
-            if welcome.attributes.is_directory {
-                return receive_list(welcome);
+            if server_hello.attributes.is_directory {
+                return receive_list(server_hello);
             }
             let progress = if options.resume || is_repeated { partial.resume() } else { 0 };
-            let free = partial.target.folder.free()?;
+            let free = partial.target.root.free()?;
             ensure!(size - progress <= free, "{size} bytes; the disk has room for {free}");
             Ok((Content::Partial(partial), progress))
         };
         let before = summary.bytes;
-        let watch = &mut |view: &View| {
+        let on_progress = &mut |view: &View| {
             let (size, done) = (before.saturating_add(view.size), before + view.done);
-            watch(&View { size, done, ..view.clone() })
+            on_progress(&View { size, done, ..view.clone() })
         };
-        ensure!(watch(&View::default()), "interrupted");
-        let end =
-            client.run(Action::Get { name: name.to_owned() }, Content::None, watch, receive)?;
+        ensure!(on_progress(&View::default()), "interrupted");
+        let connection = client.run(
+            Action::Get { name: name.to_owned() },
+            Content::None,
+            on_progress,
+            receive,
+        )?;
         let target = found.context("the server sent no file")?;
         if !target.attributes.is_some_and(|attributes| attributes.is_directory) {
             (summary.files, summary.bytes) = (summary.files + 1, before + target.size);
             return Ok(());
         }
-        let entries = read_list(&end.content)?;
-        drop(end);
+        let entries = read_list(&connection.content)?;
+        drop(connection);
         let create = || Partial::new(target.clone()).and_then(Partial::store);
         create().with_context(|| name.to_owned())?;
         for entry in entries {

@@ -1,4 +1,5 @@
-//! Decides whether a request starts a transfer, so that no client can keep the others out.
+//! Admission control: decides whether a request starts a transfer, and which transfer is evicted
+//! when the server is full, so that no client can lock the others out.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,193 +11,200 @@ use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 use std::time::Duration;
 
-use transfer_protocol::{Action, Attributes, Greeting, Message, Transfer, Welcome, document};
+use transfer_protocol::{Action, Attributes, ClientHello, Message, ServerHello, Transfer, compat};
 
 use super::Server;
-use crate::end::{Content, End};
-use crate::endpoint::{PEER, Stranger};
+use crate::connection::{Connection, Content};
+use crate::endpoint::{Incoming, PEER};
 use crate::files::{attributes, list, open_regular};
 use crate::partial::{Overwrite, Partial, Target};
 use crate::source::Source;
 
-/// The pause between two messages that a transfer is unknown.
-const UNKNOWN_INTERVAL: Duration = Duration::from_millis(20);
-/// A transfer without progress for so long gives way to another one.
+/// The minimum time between two stateless resets for one connection id.
+const RESET_INTERVAL: Duration = Duration::from_millis(20);
+/// A transfer without progress for this long may be evicted.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A directory that a thread reads, because a large one would stop all transfers.
 pub(super) struct Listing {
-    stranger: Stranger,
+    incoming: Incoming,
     attributes: Attributes,
     result: mpsc::Receiver<io::Result<(File, u64)>>,
 }
 
-/// Why a transfer gives way when the server is full. The last reason comes first.
+/// Why a transfer is evicted when the server is full. Later variants are evicted first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Eviction {
-    /// Its host has at least two transfers more than the host that asks.
+    /// Its host has at least two transfers more than the requesting host.
     Unfair,
     Stalled,
-    /// Its greeting may have a forged address.
-    Unconfirmed,
+    /// Its address is not validated, and may be spoofed.
+    Unvalidated,
     Done,
 }
 
 impl Server {
-    /// Starts a transfer, or says why not.
-    pub(super) fn admit(&mut self, stranger: Stranger) {
-        let peer = stranger.peer.address;
-        let started = match &stranger.packet.message {
-            Message::Greet(_) | Message::Document(document::Message::Start { .. })
-                if !stranger.is_trusted =>
+    /// Starts a transfer, or rejects the request.
+    pub(super) fn admit(&mut self, incoming: Incoming) {
+        let peer = incoming.peer.address;
+        let started = match &incoming.packet.message {
+            Message::ClientHello(_) | Message::Compat(compat::Message::Start { .. })
+                if !incoming.is_authenticated =>
             {
                 let reason = "this server needs a key: set TRANSFER_KEY to the same text as there";
                 Err(io::Error::other(reason))
             }
-            Message::Greet(greeting) => self.greet(&stranger, greeting),
-            Message::Document(start @ document::Message::Start { .. }) => {
-                self.start_document(&stranger, start)
+            Message::ClientHello(client_hello) => self.on_client_hello(&incoming, client_hello),
+            Message::Compat(start @ compat::Message::Start { .. }) => {
+                self.start_compat(&incoming, start)
             }
-            Message::Document(message) => {
+            Message::Compat(message) => {
                 let reason = format!("`{}` follows no start message", message.header());
                 return self.count_dropped(peer, &reason);
             }
             // A transfer from before a restart, or a ping.
-            Message::Begin(_) | Message::Data { .. } | Message::Whole { .. } => {
-                let (now, id) = (self.endpoint.now(), stranger.packet.id);
-                if self.unknown.0 != id || self.unknown.1 + UNKNOWN_INTERVAL <= now {
-                    self.unknown = (id, now);
-                    self.endpoint.answer(&stranger, Message::Unknown);
+            Message::SendFrom(_) | Message::Data { .. } | Message::Fin { .. } => {
+                let (now, id) = (self.endpoint.now(), incoming.packet.id);
+                if self.last_reset_id != id || self.last_reset_at + RESET_INTERVAL <= now {
+                    (self.last_reset_id, self.last_reset_at) = (id, now);
+                    self.endpoint.respond(&incoming, Message::StatelessReset);
                 }
                 return;
             }
-            Message::Welcome(_)
+            Message::ServerHello(_)
             | Message::Ack { .. }
             | Message::Progress(_)
             | Message::Stored
-            | Message::Refused(_)
+            | Message::ConnectionClose(_)
             | Message::Interrupted
-            | Message::Unknown => return,
+            | Message::StatelessReset => return,
         };
         if let Err(error) = started {
-            self.refuse(&stranger, &error);
+            self.reject(&incoming, &error);
         }
     }
 
-    fn refuse(&mut self, stranger: &Stranger, error: &io::Error) {
-        self.view.refused += 1;
-        let (message, peer) = (&stranger.packet.message, stranger.peer.address);
-        self.warn(&format!("refused {} for {peer}: {error}", self.label(name(message))));
-        // A client of the document may take any answer for an acknowledgement.
-        if !matches!(message, Message::Document(_)) {
-            self.endpoint.answer(stranger, Message::Refused(error.to_string()));
+    fn reject(&mut self, incoming: &Incoming, error: &io::Error) {
+        self.view.rejected += 1;
+        let (message, peer) = (&incoming.packet.message, incoming.peer.address);
+        self.warn(&format!("rejected {} for {peer}: {error}", self.label(name(message))));
+        // A legacy client may mistake any response for an acknowledgement.
+        if !matches!(message, Message::Compat(_)) {
+            self.endpoint.respond(incoming, Message::ConnectionClose(error.to_string()));
         }
     }
 
-    fn greet(&mut self, stranger: &Stranger, greeting: &Greeting) -> io::Result<()> {
-        match &greeting.action {
+    fn on_client_hello(
+        &mut self,
+        incoming: &Incoming,
+        client_hello: &ClientHello,
+    ) -> io::Result<()> {
+        match &client_hello.action {
             &Action::Put { ref name, size, attributes, resume } => {
                 let mut partial = self.receive(name, size, Some(attributes))?;
-                let has_taken_over = resume && self.take_over(stranger, &partial.target);
+                let has_taken_over = resume && self.take_over(incoming, &partial.target);
                 let from = if resume { partial.resume() } else { 0 };
                 self.check_room(size - from)?;
                 let content = Content::Partial(partial);
-                let end = self.welcome(stranger, content, size, attributes, from)?;
-                end.has_taken_over = has_taken_over;
+                let connection = self.accept(incoming, content, size, attributes, from)?;
+                connection.has_taken_over = has_taken_over;
             }
-            Action::Get { name } => match self.folder.find(name)? {
+            Action::Get { name } => match self.root.find(name)? {
                 (_, None) => {
                     let reason = "no such file; `ensemble transfer list` shows what there is";
                     return Err(io::Error::other(reason));
                 }
                 (path, Some(found)) if found.is_dir() => {
-                    self.start_listing(stranger, path, attributes(&found));
+                    self.start_listing(incoming, path, attributes(&found));
                 }
                 (path, Some(_)) => {
                     let source = Source::new(open_regular(&path)?)?;
                     let (size, attributes) = (source.size(), attributes(&source.metadata));
-                    self.welcome(stranger, Content::Source(source), size, attributes, 0)?;
+                    self.accept(incoming, Content::Source(source), size, attributes, 0)?;
                 }
             },
         }
         Ok(())
     }
 
-    /// Agrees to a greeting.
-    fn welcome(
+    /// Accepts a `ClientHello`.
+    fn accept(
         &mut self,
-        stranger: &Stranger,
+        incoming: &Incoming,
         content: Content,
         size: u64,
         attributes: Attributes,
         from: u64,
-    ) -> io::Result<&mut End> {
-        let Message::Greet(greeting) = &stranger.packet.message else {
-            unreachable!("only a greeting is welcomed");
+    ) -> io::Result<&mut Connection> {
+        let Message::ClientHello(client_hello) = &incoming.packet.message else {
+            unreachable!("only a ClientHello is accepted");
         };
-        let session = chassis::seed();
-        let limit = greeting.limit.into_iter().chain(self.limits.rate).min();
-        let welcome = Welcome { session, size, attributes, from, limit };
-        let transfer = Transfer::server(PEER, stranger.packet.id, greeting, welcome);
-        self.start(session, stranger, transfer, content)
+        let connection_id = chassis::seed();
+        let rate_limit = client_hello.rate_limit.into_iter().chain(self.limits.rate).min();
+        let server_hello = ServerHello { connection_id, size, attributes, from, rate_limit };
+        let transfer = Transfer::server(PEER, incoming.packet.id, client_hello, server_hello);
+        self.start(connection_id, incoming, transfer, content)
     }
 
-    fn start_document(&mut self, stranger: &Stranger, start: &document::Message) -> io::Result<()> {
-        let document::Message::Start { name, size, .. } = start else { return Ok(()) };
-        let mut ends = self.endpoint.ends.iter();
-        match ends.find(|(_, end)| end.peer.address == stranger.peer.address) {
-            // A client of ours sends both kinds of greeting to a server that is slow to answer.
-            Some((_, end)) if !end.transfer.is_stop_and_wait() => return Ok(()),
+    fn start_compat(&mut self, incoming: &Incoming, start: &compat::Message) -> io::Result<()> {
+        let compat::Message::Start { name, size, .. } = start else { return Ok(()) };
+        let mut connections = self.endpoint.connections.iter();
+        match connections.find(|(_, connection)| connection.peer.address == incoming.peer.address) {
+            // The client sends both a `ClientHello` and a start message to a slow server.
+            Some((_, connection)) if !connection.transfer.is_stop_and_wait() => return Ok(()),
             Some((&older, _)) => self.remove(older),
             None => (),
         }
         let content = Content::Partial(self.receive(name, *size, None)?);
         self.check_room(*size)?;
-        let transfer = Transfer::document_server(PEER, start.clone(), self.limits.rate);
-        self.start(chassis::seed(), stranger, transfer.expect("a start message"), content).map(drop)
+        let transfer = Transfer::compat_server(PEER, start.clone(), self.limits.rate);
+        self.start(chassis::seed(), incoming, transfer.expect("a start message"), content).map(drop)
     }
 
     fn start(
         &mut self,
-        number: u64,
-        stranger: &Stranger,
+        local_id: u64,
+        incoming: &Incoming,
         transfer: Transfer,
         content: Content,
-    ) -> io::Result<&mut End> {
-        self.make_room(stranger.peer.address.ip())?;
+    ) -> io::Result<&mut Connection> {
+        self.make_room(incoming.peer.address.ip())?;
         self.view.started += 1;
-        let name = name(&stranger.packet.message).to_owned();
-        self.endpoint.start(number, End::new(number, stranger.peer, name, transfer, content));
-        Ok(self.endpoint.ends.get_mut(&number).expect("it was just added"))
+        let name = name(&incoming.packet.message).to_owned();
+        self.endpoint
+            .start(local_id, Connection::new(local_id, incoming.peer, name, transfer, content));
+        Ok(self.endpoint.connections.get_mut(&local_id).expect("it was just added"))
     }
 
-    /// Ends another transfer if the server is full.
+    /// Evicts another transfer if the server is full.
     fn make_room(&mut self, host: IpAddr) -> io::Result<()> {
         let (now, limit) = (self.endpoint.now(), self.limits.sessions);
-        if self.endpoint.ends.len() < limit {
+        if self.endpoint.connections.len() < limit {
             return Ok(());
         }
         let mut counts = BTreeMap::from([(host, 0)]);
-        for end in self.endpoint.ends.values() {
-            *counts.entry(end.peer.address.ip()).or_default() += 1;
+        for connection in self.endpoint.connections.values() {
+            *counts.entry(connection.peer.address.ip()).or_default() += 1;
         }
-        let rank = |(number, end): (&u64, &mut End)| {
-            let (count, progress_at) = (counts[&end.peer.address.ip()], end.progress_at(now));
-            let reason = match end {
-                End { is_done: true, .. } => Eviction::Done,
-                End { is_confirmed: false, .. } => Eviction::Unconfirmed,
+        let rank = |(local_id, connection): (&u64, &mut Connection)| {
+            let (count, progress_at) =
+                (counts[&connection.peer.address.ip()], connection.progress_at(now));
+            let reason = match connection {
+                Connection { is_done: true, .. } => Eviction::Done,
+                Connection { is_address_validated: false, .. } => Eviction::Unvalidated,
                 _ if progress_at + STALL_TIMEOUT <= now => Eviction::Stalled,
                 _ if count >= counts[&host] + 2 => Eviction::Unfair,
                 _ => return None,
             };
-            Some((reason, count, Reverse(progress_at), *number))
+            Some((reason, count, Reverse(progress_at), *local_id))
         };
-        let Some((.., number)) = self.endpoint.ends.iter_mut().filter_map(rank).max() else {
+        let Some((.., local_id)) = self.endpoint.connections.iter_mut().filter_map(rank).max()
+        else {
             return Err(io::Error::other(format!(
                 "{limit} transfers are running, which is the limit (TRANSFER_SESSIONS); try later"
             )));
         };
-        self.remove(number);
+        self.remove(local_id);
         Ok(())
     }
 
@@ -208,16 +216,16 @@ impl Server {
     ) -> io::Result<Partial> {
         let limit = self.limits.size;
         if size > limit {
-            let reason = format!("{size} bytes; this server takes {limit} (TRANSFER_SIZE_MIB)");
+            let reason = format!("{size} bytes; this server accepts {limit} (TRANSFER_SIZE_MIB)");
             return Err(io::Error::other(reason));
         }
-        let (folder, name, overwrite) = (self.folder.clone(), name.to_owned(), Overwrite::Regular);
-        Partial::new(Target { folder, name, size, attributes, overwrite })
+        let (root, name, overwrite) = (self.root.clone(), name.to_owned(), Overwrite::Regular);
+        Partial::new(Target { root, name, size, attributes, overwrite })
     }
 
     /// Files kept for `--resume` count as free space, because the server can delete them.
     fn check_room(&self, size: u64) -> io::Result<()> {
-        let room = (self.folder.free()? + self.kept_bytes).saturating_sub(self.limits.reserve);
+        let room = (self.root.free()? + self.kept_bytes).saturating_sub(self.limits.reserve);
         if room < size {
             let reason = format!("{size} bytes; the disk of the server has room for {room}");
             return Err(io::Error::other(reason));
@@ -227,32 +235,32 @@ impl Server {
 
     /// Ends older transfers of the file that a client resumes, because that client has probably
     /// left them. Two clients that both run take the file from each other only once.
-    fn take_over(&mut self, stranger: &Stranger, target: &Target) -> bool {
+    fn take_over(&mut self, incoming: &Incoming, target: &Target) -> bool {
         let now = self.endpoint.now();
-        let older = self.endpoint.ends.iter_mut().filter_map(|(number, end)| {
-            let is_same = matches!(&end.content, Content::Partial(Partial { target: other, .. })
+        let older = self.endpoint.connections.iter_mut().filter_map(|(local_id, connection)| {
+            let is_same = matches!(&connection.content, Content::Partial(Partial { target: other, .. })
                 if (&other.name, other.attributes) == (&target.name, target.attributes));
-            let is_protected = end.has_taken_over
-                && end.is_confirmed
-                && end.peer.address != stranger.peer.address
-                && now < end.progress_at(now) + Duration::from_secs(1);
-            (is_same && !is_protected).then_some(*number)
+            let is_protected = connection.has_taken_over
+                && connection.is_address_validated
+                && connection.peer.address != incoming.peer.address
+                && now < connection.progress_at(now) + Duration::from_secs(1);
+            (is_same && !is_protected).then_some(*local_id)
         });
         let older = older.collect::<Vec<_>>();
-        older.iter().for_each(|number| self.remove(*number));
+        older.iter().for_each(|local_id| self.remove(*local_id));
         !older.is_empty()
     }
 
-    /// Reads one directory at a time. Other clients repeat their greetings.
-    fn start_listing(&mut self, stranger: &Stranger, path: PathBuf, attributes: Attributes) {
+    /// Reads one directory at a time. Other clients retransmit their `ClientHello`.
+    fn start_listing(&mut self, incoming: &Incoming, path: PathBuf, attributes: Attributes) {
         if self.listing.is_some() {
             return;
         }
         let (sender, result) = mpsc::sync_channel(1);
-        let (folder, waker) = (self.folder.clone(), self.endpoint.waker.clone());
+        let (root, waker) = (self.root.clone(), self.endpoint.waker.clone());
         let write = move || {
             let text = serde_json::to_vec(&list(&path)?)?;
-            let mut file = tempfile::tempfile_in(&folder.0)?;
+            let mut file = tempfile::tempfile_in(&root.0)?;
             file.write_all(&text).map(|()| (file, text.len() as u64))
         };
         thread::spawn(move || {
@@ -260,31 +268,31 @@ impl Server {
             let _ = sender.send(write());
             waker.wake();
         });
-        self.listing = Some(Listing { stranger: stranger.clone(), attributes, result });
+        self.listing = Some(Listing { incoming: incoming.clone(), attributes, result });
     }
 
     /// Starts to send the list of a directory, once it is written.
     pub(super) fn admit_listing(&mut self) {
         let Some(listing) = self.listing.take() else { return };
-        let Listing { stranger, attributes, result } = &listing;
+        let Listing { incoming, attributes, result } = &listing;
         let started = match result.try_recv() {
             Err(TryRecvError::Empty) => return self.listing = Some(listing),
             Err(TryRecvError::Disconnected) => return,
             Ok(written) => written.and_then(|(file, size)| {
-                self.welcome(stranger, Content::List(file, size), size, *attributes, 0).map(drop)
+                self.accept(incoming, Content::List(file, size), size, *attributes, 0).map(drop)
             }),
         };
         if let Err(error) = started {
-            self.refuse(stranger, &error);
+            self.reject(incoming, &error);
         }
     }
 }
 
 /// The name of the file in the first message of a client.
 fn name(message: &Message) -> &str {
-    if let Message::Greet(Greeting { action, .. }) = message {
+    if let Message::ClientHello(ClientHello { action, .. }) = message {
         let (Action::Put { name, .. } | Action::Get { name }) = action;
         return name;
     }
-    if let Message::Document(document::Message::Start { name, .. }) = message { name } else { "" }
+    if let Message::Compat(compat::Message::Start { name, .. }) = message { name } else { "" }
 }

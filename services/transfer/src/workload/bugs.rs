@@ -1,4 +1,4 @@
-//! The rules of the file transfer that `ensemble test transfer --bug NAME` breaks.
+//! The bugs that `ensemble test transfer --bug NAME` injects in a model of the server.
 
 use std::collections::BTreeMap;
 
@@ -17,24 +17,24 @@ pub(super) static BUGS: &[InjectedBug] = &[
     },
     InjectedBug {
         name: "ignore-hash",
-        about: "A file gets its name as soon as it has all of its bytes, right or wrong",
+        about: "A file is stored as soon as all bytes have arrived, without a check of its hash",
         run: |seed| run(seed, Some(Rule::CompareHashes)),
     },
     InjectedBug {
         name: "name-first",
-        about: "A file has its name while its bytes are still arriving",
+        about: "A file has its final name while its bytes are still arriving",
         run: |seed| run(seed, Some(Rule::NameLast)),
     },
 ];
 
-/// What keeps files safe in an accident.
+/// A rule that keeps files safe, described by the fault against which it protects.
 #[derive(Clone, Copy, PartialEq)]
 enum Rule {
-    /// The server dies after it has confirmed a file.
+    /// The server crashes after it has confirmed a file.
     PersistFirst,
     /// Some bytes arrive damaged.
     CompareHashes,
-    /// The server dies while a file arrives.
+    /// The server crashes while a file arrives.
     NameLast,
 }
 
@@ -51,7 +51,7 @@ fn request(random: &mut StdRng) -> (&'static str, Value) {
     }
 }
 
-/// Runs a server that has accidents, and follows all rules but one.
+/// Runs a server with random faults that follows all rules except `broken`.
 fn run(seed: u64, broken: Option<Rule>) -> Run {
     // The hash of each file on the disk.
     let mut files = BTreeMap::<String, Value>::new();
@@ -61,22 +61,22 @@ fn run(seed: u64, broken: Option<Rule>) -> Run {
             if sent.is_null() {
                 return Some(files.get(&file).cloned().unwrap_or_else(|| MISSING.into()));
             }
-            let accident = match random.random_range(0..20) {
+            let fault = match random.random_range(0..20) {
                 0 => Some(Rule::PersistFirst),
                 1 => Some(Rule::CompareHashes),
                 2 => Some(Rule::NameLast),
                 _ => None,
             };
-            let (stored, answer) = match accident {
+            let (stored, response) = match fault {
                 None => (Some(sent.clone()), Some(sent)),
                 // The client learns that nothing is stored.
-                Some(_) if accident != broken => (None, None),
+                Some(_) if fault != broken => (None, None),
                 Some(Rule::PersistFirst) => (None, Some(sent)),
                 Some(Rule::CompareHashes) => (Some(hash(random)), Some(sent)),
                 Some(Rule::NameLast) => (Some(hash(random)), None),
             };
             files.extend(stored.map(|hash| (file, hash)));
-            answer
+            response
         };
         inputs.iter().map(serve).collect()
     })
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn judge_finds_every_flaw_and_nothing_else() {
+    fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| run(seed, None));
     }
 }

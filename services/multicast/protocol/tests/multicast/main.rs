@@ -2,12 +2,12 @@
 
 mod restarts;
 mod scripts;
-mod storm;
+mod simulation;
 
 use simulator::{FaultProfile, FaultRate};
 use std::time::Duration;
 
-use self::storm::{Storm, Totals};
+use self::simulation::{Simulation, Totals};
 
 fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -29,7 +29,7 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
 
 /// A fast network with several partitions and crashes per second.
 fn unstable() -> FaultProfile {
-    let spell = |between, lasting| FaultRate { between: ms(between), lasting: ms(lasting) };
+    let rate = |between, lasting| FaultRate { between: ms(between), lasting: ms(lasting) };
     FaultProfile {
         latency: ms(1)..=ms(8),
         straggling: 0.02,
@@ -37,32 +37,33 @@ fn unstable() -> FaultProfile {
         loss: 0.01,
         repetition: 0.05,
         hint: 0.5,
-        cuts: Some(spell(700, 500)),
-        crashes: Some(spell(700, 150)),
-        pauses: Some(spell(1_500, 400)),
+        cuts: Some(rate(700, 500)),
+        crashes: Some(rate(700, 150)),
+        pauses: Some(rate(1_500, 400)),
         ..FaultProfile::mild()
     }
 }
 
-/// Runs storms whose crashes are limited or not, and checks the guarantees.
+/// Runs one simulation for each seed. With `is_limited`, crashes leave a majority with its state.
 fn run(name: &str, faults: &FaultProfile, is_limited: bool, count: u64) {
     let mut totals = Totals::new();
     let mut failed = Vec::new();
     for seed in seeds(count) {
         let run = || {
-            let mut storm = Storm::new(seed, faults.clone(), is_limited);
+            let mut simulation = Simulation::new(seed, faults.clone(), is_limited);
             if variable("MULTICAST_TRACE").is_some() {
-                storm.simulator.start_trace();
+                simulation.simulator.start_trace();
             }
-            let held = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| storm.run()));
+            let result =
+                std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| simulation.run()));
             if let Some(file) = variable("MULTICAST_TRACE") {
-                std::fs::write(file, storm.simulator.trace()).expect("a writable file");
+                std::fs::write(file, simulation.simulator.trace()).expect("a writable file");
             }
-            held.map(|()| storm.totals)
+            result.map(|()| simulation.totals)
         };
         match run() {
-            Ok(of_storm) => {
-                for (what, count) in of_storm {
+            Ok(counts) => {
+                for (what, count) in counts {
                     *totals.entry(what).or_default() += count;
                 }
             }
@@ -72,7 +73,7 @@ fn run(name: &str, faults: &FaultProfile, is_limited: bool, count: u64) {
     eprintln!("{name}: {totals:?}");
     assert!(failed.is_empty(), "{name}: seeds {failed:?}");
     if variable("MULTICAST_SEEDS").is_none() {
-        let all = ["delivered", "confirmed", "repeated", "views", "skipped", "cut off", "crashes"];
+        let all = ["delivered", "confirmed", "retried", "views", "skipped", "no quorum", "crashes"];
         for what in all {
             assert!(totals.get(what) > Some(&10), "{name}: {what}: {totals:?}");
         }
@@ -86,7 +87,7 @@ fn guarantees_hold_with_mild_faults() {
 
 #[test]
 fn guarantees_hold_with_extreme_faults() {
-    run("stormy", &FaultProfile::harsh(), true, 150);
+    run("harsh", &FaultProfile::harsh(), true, 150);
 }
 
 #[test]
@@ -95,17 +96,17 @@ fn guarantees_hold_in_an_unstable_network() {
 }
 
 #[test]
-fn guarantees_hold_among_the_living_when_all_may_crash() {
-    run("deadly", &unstable(), false, 150);
+fn guarantees_hold_among_survivors_when_all_may_crash() {
+    run("all may crash", &unstable(), false, 150);
 }
 
 #[test]
 fn same_seed_produces_same_trace() {
     let trace = |seed| {
-        let mut storm = Storm::new(seed, unstable(), false);
-        storm.simulator.start_trace();
-        storm.run();
-        storm.simulator.take_trace()
+        let mut simulation = Simulation::new(seed, unstable(), false);
+        simulation.simulator.start_trace();
+        simulation.run();
+        simulation.simulator.take_trace()
     };
     let first = trace(1);
     assert!(first.lines().count() > 1_000);

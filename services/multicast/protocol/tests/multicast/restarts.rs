@@ -1,18 +1,18 @@
-//! A restarted node has forgotten what it agreed to, so its earlier answers must not count.
+//! A restarted node has lost its promises, so its earlier replies must not count.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use multicast_protocol::{
-    Clock, DoViewChange, Heartbeat, Incarnations, Message, Multicast, Phase, Stamp, ViewId,
+    Clock, CrashVector, DoViewChange, Heartbeat, Message, Multicast, Phase, Timestamp, ViewId,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol as _};
 
-use crate::storm::config;
+use crate::simulation::config;
 
 const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-/// Gives n1 a message, and returns its own messages.
+/// Passes a message to n1, and returns the messages that it sends.
 fn receive(node: &mut Multicast, from: NodeId, message: Message) -> Vec<Message> {
     let mut out = Outbox::default();
     node.step(Duration::ZERO, Input::Message(from, message), &mut out);
@@ -24,18 +24,18 @@ fn receive(node: &mut Multicast, from: NodeId, message: Message) -> Vec<Message>
 }
 
 /// The incarnations of n1, n2 and n3.
-fn known(incarnations: [u64; 3]) -> Incarnations {
+fn known(incarnations: [u64; 3]) -> CrashVector {
     ALL.into_iter().zip(incarnations).collect()
 }
 
-/// Lets n1 hear the others until it proposes the first view.
+/// Passes heartbeats to n1 until it proposes the first view.
 fn proposal(incarnation: u64) -> (Multicast, ViewId) {
     let mut node = Multicast::new(config(ALL[0], 3, incarnation));
-    for (number, from) in [(1, ALL[1]), (1, ALL[2]), (2, ALL[1]), (2, ALL[2])] {
+    for (sequence, from) in [(1, ALL[1]), (1, ALL[2]), (2, ALL[1]), (2, ALL[2])] {
         let heartbeat = Heartbeat {
-            number,
-            incarnations: known([incarnation, 10, 10]),
-            hears: BTreeSet::from(ALL),
+            sequence,
+            crash_vector: known([incarnation, 10, 10]),
+            receives_from: BTreeSet::from(ALL),
             view: ViewId::NONE,
             promised: ViewId::NONE,
             packet: None,
@@ -46,21 +46,21 @@ fn proposal(incarnation: u64) -> (Multicast, ViewId) {
             }
         }
     }
-    panic!("all nodes hear each other");
+    panic!("n1 proposed no view");
 }
 
-/// n1 after n2 and n3 have agreed to its view, each with the incarnations of both that it knows,
-/// and whether it has started the view.
-fn answered(answers: [[u64; 2]; 2]) -> (Multicast, bool) {
+/// Passes the `DoViewChange` replies of n2 and n3 to n1, each with the incarnations of both that it
+/// knows. Returns n1, and whether it has started the view.
+fn after_replies(replies: [[u64; 2]; 2]) -> (Multicast, bool) {
     let (mut node, view) = proposal(10);
     let mut starts = false;
-    for (from, [second, third]) in ALL[1..].iter().zip(answers) {
+    for (from, [second, third]) in ALL[1..].iter().zip(replies) {
         let state = DoViewChange {
             view,
-            incarnations: known([10, second, third]),
+            crash_vector: known([10, second, third]),
             last_normal: ViewId::NONE,
             clock: Clock(0),
-            delivered: Stamp::ZERO,
+            delivered: Timestamp::ZERO,
             pending: Vec::new(),
         };
         let messages = receive(&mut node, *from, Message::DoViewChange(state));
@@ -70,12 +70,12 @@ fn answered(answers: [[u64; 2]; 2]) -> (Multicast, bool) {
 }
 
 #[test]
-fn answers_from_before_a_restart_do_not_count() {
-    let starts_view = |answers| answered(answers).1;
+fn replies_from_before_a_restart_do_not_count() {
+    let starts_view = |replies| after_replies(replies).1;
     assert!(starts_view([[10, 10], [10, 10]]));
-    // n3 knows that n2 has restarted since its answer.
+    // n3 knows that n2 has restarted since its reply.
     assert!(!starts_view([[10, 10], [20, 10]]));
-    // n2 has restarted before its answer, and n3 does not know that.
+    // n2 has restarted before its reply, and n3 does not know that.
     assert!(!starts_view([[20, 10], [10, 10]]));
 }
 
@@ -86,13 +86,13 @@ fn restarted_leader_does_not_reuse_a_view() {
 
 #[test]
 fn replaced_member_counts_as_restarted() {
-    let (mut node, _) = answered([[10, 10], [10, 10]]);
+    let (mut node, _) = after_replies([[10, 10], [10, 10]]);
     let view = node.view_id();
     assert_eq!(node.view().phase, Phase::Member);
     let heartbeat = Heartbeat {
-        number: 3,
-        incarnations: known([20, 10, 10]),
-        hears: BTreeSet::from(ALL),
+        sequence: 3,
+        crash_vector: known([20, 10, 10]),
+        receives_from: BTreeSet::from(ALL),
         view,
         promised: view,
         packet: None,

@@ -16,7 +16,7 @@ use protocol::NodeId;
 use simulator::Simulator;
 use simulator::script::Scenario;
 
-use crate::storm::config;
+use crate::simulation::config;
 
 #[derive(Default)]
 pub(crate) struct Script {
@@ -34,9 +34,9 @@ impl Scenario for Script {
 
     fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {
         let mut word = || words.next_pos().map(str::to_owned).ok_or("write: ann 1 hello");
-        let (name, number, text) = (word()?, word()?.parse()?, word()?);
+        let (name, sequence, text) = (word()?, word()?.parse()?, word()?);
         let author = name.bytes().map(u64::from).sum();
-        Ok(Request::Send(Post { author, number, name, texts: vec![text] }))
+        Ok(Request::Send(Post { author, sequence, name, texts: vec![text] }))
     }
 
     fn command(

@@ -1,10 +1,10 @@
-//! A group with random faults, and authors who send posts and repeat those that may be lost.
+//! A group with random faults, and authors that send posts and retry those that may be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use multicast_protocol::{
-    Batch, Config, Multicast, Notification, Phase, Post, Request, Stamp, ViewId,
+    Batch, Config, Multicast, Notification, Phase, Post, PostId, Request, Timestamp, ViewId,
 };
 use protocol::{NodeId, Protocol as _};
 use rand::Rng as _;
@@ -17,25 +17,29 @@ const DURATION: Duration = Duration::from_secs(6);
 /// Longer than the longest latency of all fault profiles, and the time to agree on a view.
 const RECOVERY: Duration = Duration::from_secs(8);
 const AUTHORS: u64 = 4;
-/// An author sends a post again after this time.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+/// An author retries a post after this time.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One start of a node.
-type Process = (NodeId, u64);
+/// One incarnation of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Process {
+    node: NodeId,
+    incarnation: u64,
+}
 
-pub(crate) struct Storm {
+pub(crate) struct Simulation {
     pub(crate) simulator: Simulator<Multicast>,
     /// Whether crashes leave a majority with its state.
     is_limited: bool,
     size: u64,
     next_crash: Duration,
     /// Nodes that crash in their next step.
-    doomed: BTreeSet<NodeId>,
+    crashing: BTreeSet<NodeId>,
     nodes: BTreeMap<NodeId, Deliveries>,
-    /// Each batch by the one that it follows, with the processes that delivered it there.
-    order: BTreeMap<Stamp, (Batch, BTreeSet<Process>)>,
-    /// The greatest stamp that was ever delivered.
-    latest: Stamp,
+    /// Each batch by the timestamp of its predecessor, with the processes that delivered it there.
+    order: BTreeMap<Timestamp, (Batch, BTreeSet<Process>)>,
+    /// The highest timestamp that was ever delivered.
+    latest: Timestamp,
     authors: Vec<Author>,
     pub(crate) totals: Totals,
 }
@@ -43,9 +47,9 @@ pub(crate) struct Storm {
 /// What a process has delivered.
 struct Deliveries {
     incarnation: u64,
-    last: Stamp,
+    last: Timestamp,
     /// The last post of each author.
-    numbers: BTreeMap<u64, u64>,
+    sequences: BTreeMap<u64, u64>,
 }
 
 #[derive(Default)]
@@ -58,7 +62,7 @@ struct Author {
     attempt: Option<(NodeId, Duration)>,
 }
 
-/// How often something happened.
+/// The count of each kind of event.
 pub(crate) type Totals = BTreeMap<&'static str, u64>;
 
 /// The settings of a node in a group of this size.
@@ -73,7 +77,7 @@ pub(crate) fn config(me: NodeId, nodes: u64, incarnation: u64) -> Config {
     }
 }
 
-impl Storm {
+impl Simulation {
     pub(crate) fn new(seed: u64, faults: FaultProfile, is_limited: bool) -> Self {
         let nodes = 3 + seed % 3;
         let history_limit = if seed.is_multiple_of(2) { 5_000 } else { 1 << 20 };
@@ -90,10 +94,10 @@ impl Storm {
             is_limited,
             size: nodes,
             next_crash: ms(700),
-            doomed: BTreeSet::new(),
+            crashing: BTreeSet::new(),
             nodes: BTreeMap::new(),
             order: BTreeMap::new(),
-            latest: Stamp::ZERO,
+            latest: Timestamp::ZERO,
             authors: (0..AUTHORS).map(|_| Author::default()).collect(),
             totals: Totals::new(),
         }
@@ -103,12 +107,12 @@ impl Storm {
         while let Some(step) = self.simulator.step_until(DURATION) {
             self.observe(step);
             self.crash_or_start();
-            self.write(true);
+            self.send_posts(true);
         }
         self.simulator.heal();
         while let Some(step) = self.simulator.step_until(DURATION + RECOVERY) {
             self.observe(step);
-            self.write(self.simulator.now() < DURATION + RECOVERY / 2);
+            self.send_posts(self.simulator.now() < DURATION + RECOVERY / 2);
         }
         self.check_recovery();
         self.totals.insert("crashes", self.simulator.counts().crashes);
@@ -119,54 +123,56 @@ impl Storm {
         if let Some(protocol) = self.simulator.node(node) {
             let incarnation = protocol.incarnation();
             if self.nodes.get(&node).is_none_or(|known| known.incarnation != incarnation) {
-                let numbers = BTreeMap::new();
-                self.nodes.insert(node, Deliveries { incarnation, last: Stamp::ZERO, numbers });
+                let sequences = BTreeMap::new();
+                self.nodes
+                    .insert(node, Deliveries { incarnation, last: Timestamp::ZERO, sequences });
             }
         }
         for notification in step.notifications {
             match notification {
                 Notification::Delivered(batch) => self.check_delivery(node, batch),
-                Notification::Skipped(stamp) => {
+                Notification::Skipped(timestamp) => {
                     *self.totals.entry("skipped").or_default() += 1;
-                    self.nodes.get_mut(&node).expect("it has started").last = stamp;
+                    self.nodes.get_mut(&node).expect("it has started").last = timestamp;
                 }
-                Notification::Confirmed(author, number) => {
+                Notification::Confirmed(PostId { author, sequence }) => {
                     let author = &mut self.authors[author as usize];
-                    if author.confirmed < number {
-                        (author.confirmed, author.attempt) = (number, None);
+                    if author.confirmed < sequence {
+                        (author.confirmed, author.attempt) = (sequence, None);
                         *self.totals.entry("confirmed").or_default() += 1;
                     }
                 }
-                Notification::Rejected(author, number) => {
+                Notification::Rejected(PostId { author, sequence }) => {
                     let author = &mut self.authors[author as usize];
-                    author.attempt.take_if(|(at, _)| *at == node && author.sent == number);
+                    author.attempt.take_if(|(at, _)| *at == node && author.sent == sequence);
                 }
-                Notification::Changed(phase) => {
-                    *self.totals.entry("cut off").or_default() += u64::from(phase == Phase::CutOff);
+                Notification::PhaseChanged(phase) => {
+                    *self.totals.entry("no quorum").or_default() +=
+                        u64::from(phase == Phase::NoQuorum);
                 }
                 Notification::Replaced => panic!("{node} runs once"),
             }
         }
     }
 
-    /// Checks that every batch follows on the same one everywhere, and that no post is repeated.
+    /// Checks that every batch has the same predecessor everywhere, and that no post is duplicated.
     fn check_delivery(&mut self, node: NodeId, batch: Batch) {
         *self.totals.entry("delivered").or_default() += 1;
         *self.totals.entry("views").or_default() += u64::from(!batch.members.is_empty());
         let process = self.nodes.get_mut(&node).expect("it has started");
         for post in batch.posts.iter() {
-            let before = process.numbers.insert(post.author, post.number);
-            assert!(before < Some(post.number), "{node} delivers {post:?} after {before:?}");
+            let before = process.sequences.insert(post.author, post.sequence);
+            assert!(before < Some(post.sequence), "{node} delivers {post:?} after {before:?}");
         }
-        let previous = std::mem::replace(&mut process.last, batch.stamp);
-        let me = (node, process.incarnation);
+        let previous = std::mem::replace(&mut process.last, batch.timestamp);
+        let me = Process { node, incarnation: process.incarnation };
         let (known, by) = self.order.entry(previous).or_insert_with(|| (batch.clone(), [].into()));
         if *known != batch {
-            let lives = |process: &Process| {
-                let node = self.simulator.node(process.0);
-                node.is_some_and(|node| node.incarnation() == process.1)
+            let is_alive = |process: &Process| {
+                let node = self.simulator.node(process.node);
+                node.is_some_and(|node| node.incarnation() == process.incarnation)
             };
-            let disagree = by.iter().filter(|process| self.is_limited || lives(process));
+            let disagree = by.iter().filter(|process| self.is_limited || is_alive(process));
             let disagree = disagree.collect::<Vec<_>>();
             assert!(
                 disagree.is_empty(),
@@ -179,8 +185,8 @@ impl Storm {
         self.latest = self.latest.max(process.last);
     }
 
-    /// Sends the next post of each author, or repeats the last one through another node.
-    fn write(&mut self, may_begin: bool) {
+    /// Sends the next post of each author, or retries the last one through another node.
+    fn send_posts(&mut self, may_begin: bool) {
         let now = self.simulator.now();
         for id in 0..self.authors.len() {
             let author = &self.authors[id];
@@ -195,12 +201,11 @@ impl Storm {
                 continue;
             }
             let author = &mut self.authors[id];
-            *self.totals.entry("repeated").or_default() +=
-                u64::from(author.sent > author.confirmed);
+            *self.totals.entry("retried").or_default() += u64::from(author.sent > author.confirmed);
             (author.sent, author.attempt) =
-                (author.confirmed + 1, Some((node, now + ANSWER_LIMIT)));
-            let (number, texts) = (author.sent, vec!["x".repeat(100)]);
-            let post = Post { author: id as u64, number, name: "a".into(), texts };
+                (author.confirmed + 1, Some((node, now + RETRY_TIMEOUT)));
+            let (sequence, texts) = (author.sent, vec!["x".repeat(100)]);
+            let post = Post { author: id as u64, sequence, name: "a".into(), texts };
             self.simulator.request(node, Request::Send(post));
         }
     }
@@ -215,17 +220,17 @@ impl Storm {
         let all = (1..=self.size).map(NodeId).collect::<Vec<_>>();
         let node = *all.choose(self.simulator.random()).expect("there are some");
         if self.simulator.node(node).is_none() {
-            self.doomed.remove(&node);
+            self.crashing.remove(&node);
             return self.simulator.start(node);
         }
         let with_state = self.simulator.nodes().filter(|(other, protocol)| {
             let has_state = protocol.view().view != ViewId::NONE.number;
-            has_state && *other != node && !self.doomed.contains(other)
+            has_state && *other != node && !self.crashing.contains(other)
         });
         if with_state.count() > all.len() / 2 {
             let kept = self.simulator.random().random_range(0..8);
             self.simulator.crash_after(node, kept);
-            self.doomed.insert(node);
+            self.crashing.insert(node);
         }
     }
 
@@ -239,20 +244,20 @@ impl Storm {
             assert_eq!(state.members.len(), nodes.len(), "{node} {state:?}");
             assert_eq!((state.pending, protocol.history().last()), (0, last), "{node}");
         }
-        // A client that has seen a lost batch continues after its stamp.
-        assert_eq!(self.latest, last, "new batches have earlier stamps than lost ones");
+        // A client that has seen a lost batch resumes after its timestamp.
+        assert_eq!(self.latest, last, "new batches have earlier timestamps than lost ones");
         for author in &self.authors {
-            assert_eq!(author.sent, author.confirmed, "a post has no answer");
+            assert_eq!(author.sent, author.confirmed, "a post is not confirmed");
         }
         if self.is_limited {
             let mut confirmed = vec![0; self.authors.len()];
-            let mut at = Stamp::ZERO;
+            let mut at = Timestamp::ZERO;
             while let Some((batch, _)) = self.order.get(&at) {
                 for post in batch.posts.iter() {
                     confirmed[post.author as usize] += 1;
-                    assert_eq!(post.number, confirmed[post.author as usize], "a post is missing");
+                    assert_eq!(post.sequence, confirmed[post.author as usize], "a post is missing");
                 }
-                at = batch.stamp;
+                at = batch.timestamp;
             }
             assert_eq!(at, last, "the order has a gap");
             assert_eq!(confirmed, self.authors.iter().map(|a| a.confirmed).collect::<Vec<_>>());

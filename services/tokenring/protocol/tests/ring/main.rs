@@ -1,16 +1,16 @@
 //! Simulation tests of the guarantees, with random faults and with scripts.
 
-mod run;
-mod scene;
+mod scenario;
+mod simulation;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::{Input, NodeId, Outbox, Protocol as _};
 use simulator::{FaultProfile, FaultRate};
-use tokenring_protocol::{Config, Message, Number, Token, TokenRing};
+use tokenring_protocol::{Config, FencingToken, Message, Token, TokenRing};
 
-use self::run::{Outcomes, Run};
+use self::simulation::{Outcomes, Simulation};
 
 /// The number of simulation runs with each fault profile.
 const SEEDS: u64 = 2_000;
@@ -22,7 +22,7 @@ fn ms(milliseconds: u64) -> Duration {
 fn assert_guarantees(faults: &FaultProfile, seeds: std::ops::Range<u64>, is_exclusive: bool) {
     let mut all = Outcomes::new();
     for seed in seeds {
-        let mut run = Run::new(seed, faults.clone(), is_exclusive);
+        let mut run = Simulation::new(seed, faults.clone(), is_exclusive);
         run.run_with_faults();
         run.recover();
         for (outcome, count) in run.outcomes {
@@ -37,18 +37,18 @@ fn assert_guarantees(faults: &FaultProfile, seeds: std::ops::Range<u64>, is_excl
 }
 
 #[test]
-fn no_number_is_used_twice_with_mild_faults() {
+fn fencing_tokens_are_unique_with_mild_faults() {
     assert_guarantees(&FaultProfile::mild(), 0..SEEDS, false);
 }
 
 #[test]
-fn no_number_is_used_twice_with_extreme_faults() {
+fn fencing_tokens_are_unique_with_extreme_faults() {
     assert_guarantees(&FaultProfile::harsh(), 0..SEEDS, false);
 }
 
-/// The lock is exclusive, beyond what the numbers guarantee, while nodes only crash.
+/// With crashes as the only fault, the lock gives mutual exclusion even without fencing tokens.
 #[test]
-fn one_caller_at_a_time_has_the_lock_while_nodes_crash() {
+fn one_client_at_a_time_holds_the_lock_while_nodes_crash() {
     let crashes = Some(FaultRate { between: ms(700), lasting: ms(400) });
     let network = FaultProfile { latency: ms(1)..=ms(10), hint: 1.0, ..FaultProfile::calm() };
     let faults = FaultProfile { crashes, drift_ppm: 200, sync: ms(0)..=ms(20), ..network };
@@ -58,7 +58,7 @@ fn one_caller_at_a_time_has_the_lock_while_nodes_crash() {
 #[test]
 fn same_seed_produces_same_trace() {
     let trace = |seed| {
-        let mut run = Run::new(seed, FaultProfile::harsh(), false);
+        let mut run = Simulation::new(seed, FaultProfile::harsh(), false);
         run.simulator.start_trace();
         run.run_with_faults();
         run.simulator.take_trace()
@@ -71,15 +71,16 @@ fn same_seed_produces_same_trace() {
     }
 }
 
-/// A late copy of the token must not bring back numbers that the node used before its restart.
+/// A delayed copy of the token must not make the node reuse fencing tokens from before its restart.
 #[test]
 fn restarted_node_ignores_the_token_of_its_last_round() {
-    let (beat, patience, grace) = (ms(500), ms(2_000), ms(300));
-    let config = Config { me: NodeId(1), ring: run::ring(2), beat, patience, grace };
+    let (heartbeat, token_timeout, grace) = (ms(500), ms(2_000), ms(300));
+    let config =
+        Config { me: NodeId(1), ring: simulation::ring(2), heartbeat, token_timeout, grace };
     let token = |round: u64| Token {
-        number: Number(round * 1_000_000_000_000 + 5),
-        wanting: BTreeSet::new(),
-        quiet_ms: 0,
+        fencing_token: FencingToken(round * 1_000_000_000_000 + 5),
+        requesters: BTreeSet::new(),
+        since_announce_ms: 0,
     };
     let mut node = TokenRing::new(config, &[3]);
     for (round, is_accepted) in [(3, false), (4, true)] {
@@ -89,11 +90,11 @@ fn restarted_node_ignores_the_token_of_its_last_round() {
     }
 }
 
-/// Such a message returns as an error when the node restarts, and it would take itself for silent.
+/// Such a message fails when the node restarts, and the node would then suspect itself.
 #[test]
 fn nodes_send_nothing_to_themselves() {
     for seed in 0..100 {
-        let mut run = Run::new(seed, FaultProfile::harsh(), false);
+        let mut run = Simulation::new(seed, FaultProfile::harsh(), false);
         run.simulator.start_trace();
         run.run_with_faults();
         for node in 1..=6 {
@@ -105,5 +106,5 @@ fn nodes_send_nothing_to_themselves() {
 
 #[test]
 fn scripts_produce_expected_traces() {
-    simulator::script::run_scripts::<scene::Scene>("tests/scripts");
+    simulator::script::run_scripts::<scenario::Script>("tests/scripts");
 }
