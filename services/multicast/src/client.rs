@@ -11,7 +11,7 @@ use tonic::{Request, Streaming};
 
 /// The maximum size of the texts in one request, in bytes.
 const MAX_REQUEST_BYTES: usize = 30 << 10;
-/// What a node adds to the size of each text.
+/// The overhead that a node counts for each text, in bytes.
 const TEXT_HEADER: usize = 32;
 /// A node that does not respond for this long is paused or unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -278,7 +278,7 @@ impl EffectHandler<Multicast> for Service {
     }
 }
 
-/// Rejects links from all other nodes, because the protocol would ignore them.
+/// Rejects connections from unlisted nodes, because the protocol would ignore them.
 pub(crate) struct NodeList(pub(crate) Vec<Peer>);
 
 #[tonic::async_trait]

@@ -81,7 +81,8 @@ mod tests {
     use super::*;
 
     fn view(fencing_token: u64, lock: Option<u64>) -> Value {
-        json!({ "fencing_token": fencing_token, "lock": lock.map(|fencing_token| json!({ "fencing_token": fencing_token })) })
+        let lock = lock.map(|fencing_token| json!({ "fencing_token": fencing_token }));
+        json!({ "fencing_token": fencing_token, "lock": lock })
     }
 
     #[test]

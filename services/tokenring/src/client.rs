@@ -147,7 +147,7 @@ impl Client {
         Ok(Guard::new(&lock, channel))
     }
 
-    /// Returns when no node has accepted a connection for a whole deadline.
+    /// Returns once no node has accepted a connection for the duration of the deadline.
     async fn unreachable(&self) -> CallError {
         loop {
             sleep(CHECK_INTERVAL).await;

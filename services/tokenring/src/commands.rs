@@ -29,7 +29,7 @@ const TRY_WAIT: Duration = Duration::from_secs(30);
   ensemble tokenring lock --try -- rsync --archive data backup:
   ensemble tokenring --timeout 60 lock -- sh -c 'echo fencing token $ENSEMBLE_FENCE'
 
-Exit codes: 0 done; 1 failed; 2 wrong usage; 3 lock not acquired or lost; otherwise that of the command"
+Exit codes: 0 done; 1 failed; 2 wrong usage; 3 no lock; otherwise that of the command"
 )]
 enum TokenRing {
     Lock(Lock),
@@ -86,7 +86,7 @@ impl Run for TokenRing {
             }
             Self::Start => {
                 let fencing_token = client.start().await?;
-                let text = format!("there is a token with fencing token {fencing_token}");
+                let text = format!("there is a token; its fencing token is {fencing_token}");
                 session.answer(text, json!({ "fencing_token": fencing_token })).await;
             }
             Self::Status => status(session).await?,

@@ -38,7 +38,7 @@ async fn wait_for(command: &str, prompt: &mut Prompt, client: &Client) -> bool {
             "" => (),
             "start" => match client.start().await {
                 Ok(fencing_token) => {
-                    print(format_args!("there is a token with fencing token {fencing_token}"))
+                    print(format_args!("there is a token; its fencing token is {fencing_token}"))
                 }
                 Err(error) => print(format_args!("not started: {error}")),
             },

@@ -63,7 +63,7 @@ impl Service {
         services.with(LockServiceServer::new(self.clone())).with(self.0.peers.service())
     }
 
-    /// Waits for a signal, then hands the token over before the process stops.
+    /// Waits for a signal, then passes the token on before the process stops.
     pub(crate) async fn leave_on_shutdown(self, mut stop: Shutdown, shutdown: Shutdown) {
         stop.requested().await;
         let _ = self.submit(Request::Leave).await;

@@ -357,7 +357,7 @@ impl Connection {
             Content::Partial(partial) => partial.target.size,
             Content::List(_, size) => *size,
         };
-        let Some(reached) = self.transfer.reached() else {
+        let Some(reached) = self.transfer.hashable_length() else {
             // A transfer that begins again needs the hash again.
             self.is_hash_known = false;
             return Ok(false);
@@ -394,7 +394,7 @@ impl Connection {
         Ok(false)
     }
 
-    /// Returns when the transfer last made progress. It is as exact as the calls are frequent.
+    /// Returns when the transfer last made progress, as sampled by the calls of this method.
     pub(crate) fn progress_at(&mut self, now: Duration) -> Duration {
         let mark = self.transfer.view().done.wrapping_add(self.hashed);
         let is_being_stored = matches!(self.content, Content::None);

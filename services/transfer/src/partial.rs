@@ -238,7 +238,7 @@ fn lock(file: File, path: &Path) -> Option<File> {
     if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
         return None;
     }
-    // Its last holder may have given it its real name after we opened it.
+    // The previous holder of the lock may have renamed the file after it was opened here.
     let (opened, named) = (file.metadata().ok()?, path.symlink_metadata().ok()?);
     (change_stamp(&opened) == change_stamp(&named)).then_some(file)
 }

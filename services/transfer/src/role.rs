@@ -73,7 +73,8 @@ pub(crate) fn check_key(key: &str) -> anyhow::Result<()> {
     let length = key.chars().count();
     ensure!(
         MIN_KEY_LENGTH <= length,
-        "TRANSFER_KEY: {length} characters; at least {MIN_KEY_LENGTH}, such as `openssl rand -hex 16`"
+        "TRANSFER_KEY: {length} characters; at least {MIN_KEY_LENGTH}, \
+         such as `openssl rand -hex 16`"
     );
     Ok(())
 }

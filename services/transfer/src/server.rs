@@ -32,7 +32,7 @@ const MAX_WARNINGS_PER_SECOND: u32 = 10;
 /// The time until partial files are next trimmed: after an interruption, and otherwise.
 const TRIM_SOON: Duration = Duration::from_millis(500);
 const TRIM_INTERVAL: Duration = Duration::from_secs(60 * 60);
-/// Transfers write fewer bytes between two checks of the disk.
+/// An upper bound of the bytes that a transfer writes between two checks of the disk.
 const WRITE_AHEAD: u64 = 256 << 20;
 
 /// The counters at `/metrics`.

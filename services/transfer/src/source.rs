@@ -38,8 +38,8 @@ impl Source {
         if is_same { Ok(()) } else { Err(changed()) }
     }
 
-    /// Whether to read the file again after its last byte. A new stamp alone is no failure, because
-    /// a file that was only renamed or replaced has one too.
+    /// Whether to read the file again after its last byte. A new change stamp alone is not a
+    /// failure, because a rename changes it too.
     pub(crate) fn needs_second_read(&self) -> io::Result<bool> {
         let is_fast = self.size() as f64 > FAST * self.opened_at.elapsed().as_secs_f64();
         Ok(!is_fast || change_stamp(&self.file.metadata()?) != change_stamp(&self.metadata))

@@ -138,7 +138,7 @@ impl Multicast {
     /// Whether every member has this batch, and nothing can precede it any more.
     fn is_stable(&self, timestamp: Timestamp) -> bool {
         self.view.members.iter().filter(|member| **member != self.config.me).all(|member| {
-            // A member that has sent something in this view has all batches from before it.
+            // A member that has sent a packet in this view has all batches of earlier views.
             let is_acknowledged = self.acks.get(member).is_some_and(|acks| {
                 timestamp.clock <= self.view.clock
                     || acks.get(&timestamp.sender) >= Some(&timestamp.clock)

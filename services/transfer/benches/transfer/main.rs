@@ -270,7 +270,7 @@ fn sealed(server: SocketAddr) -> SocketAddr {
     SocketAddr::new(server.ip(), server.port() + 10)
 }
 
-/// How many times more bytes than the slower of two transfers the faster one has sent at its end.
+/// Measures the ratio of the bytes of two concurrent transfers when the faster one ends.
 async fn fairness(testbed: &Testbed) -> anyhow::Result<Figure> {
     let mut ratios = Vec::new();
     for _ in 0..testbed.rounds {

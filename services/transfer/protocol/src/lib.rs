@@ -340,13 +340,13 @@ impl Transfer {
         }
     }
 
-    /// How far the driver can compute the hash of its file, if the transfer needs one.
-    pub fn reached(&self) -> Option<u64> {
+    /// Returns the offset up to which the driver can hash its file, if the transfer needs a hash.
+    pub fn hashable_length(&self) -> Option<u64> {
         if let Phase::Sending(sender) = &self.phase {
-            return Some(sender.reached());
+            return Some(sender.hashable_length());
         }
         if let Phase::Receiving(receiver) = &self.phase {
-            return Some(receiver.reached());
+            return Some(receiver.contiguous_length());
         }
         None
     }

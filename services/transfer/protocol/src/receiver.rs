@@ -27,7 +27,7 @@ pub(crate) struct Receiver {
     progress: u64,
     /// The last statistics of the sender.
     pub(crate) sender: View,
-    /// Where the transfer began or was resumed.
+    /// The offset at which the transfer began or was resumed.
     pub(crate) from: u64,
     /// The hash of the received bytes, once the driver has computed it.
     pub(crate) hash: Option<String>,
@@ -72,7 +72,7 @@ impl Receiver {
         }
         // Chunks overlap after the MTU has changed. Bytes that may already be hashed are not
         // rewritten.
-        let known = self.reached().saturating_sub(offset);
+        let known = self.contiguous_length().saturating_sub(offset);
         if self.received.insert(offset, offset + chunk.length) {
             let chunk = Chunk { start: chunk.start + known, length: chunk.length - known };
             output.out.persist(Record::Write { offset: offset + known, chunk });
@@ -91,7 +91,7 @@ impl Receiver {
         // has acknowledged in order.
         if self.progress < self.received.prefix() {
             self.progress = self.received.prefix();
-            output.out.persist(Record::Progress(self.reached()));
+            output.out.persist(Record::Progress(self.contiguous_length()));
         }
         let ranges = self.packet_numbers.descending().take(MAX_ACKED_RANGES).collect::<Vec<_>>();
         // The oldest ranges go first, or the sender would declare them lost.
@@ -106,11 +106,11 @@ impl Receiver {
     }
 
     /// Returns the length of the contiguous prefix that has arrived.
-    pub(crate) fn reached(&self) -> u64 {
+    pub(crate) fn contiguous_length(&self) -> u64 {
         self.received.prefix()
     }
 
     pub(crate) fn view(&self) -> View {
-        View { size: self.size, done: self.reached(), ..self.sender.clone() }
+        View { size: self.size, done: self.contiguous_length(), ..self.sender.clone() }
     }
 }

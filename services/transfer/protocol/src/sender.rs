@@ -66,7 +66,7 @@ pub(crate) struct Sender {
     /// Bytes per second.
     rate_limit: f64,
     /// The end of the highest chunk that was sent.
-    reached: u64,
+    sent_end: u64,
     lost: u64,
     progress_sent_at: Duration,
     /// The hash of the whole file, once the driver has computed it.
@@ -93,7 +93,7 @@ impl Sender {
             bbr: Bbr::new(),
             next_send_at: now,
             rate_limit: rate_limit.map_or(f64::INFINITY, |rate_limit| rate_limit.max(1) as f64),
-            reached: bytes.start.min(bytes.end),
+            sent_end: bytes.start.min(bytes.end),
             lost: 0,
             progress_sent_at: now,
             hash: None,
@@ -139,7 +139,7 @@ impl Sender {
         self.active_at = now;
         self.sent.push_back(Some(SentPacket { chunk, time_sent: now, delivery_state }));
         self.in_flight += chunk.length;
-        self.reached = self.reached.max(chunk.start + chunk.length);
+        self.sent_end = self.sent_end.max(chunk.start + chunk.length);
         self.next_send_at += Duration::from_secs_f64(chunk.length as f64 / self.rate());
         output.send(Message::Data {
             packet_number,
@@ -275,15 +275,15 @@ impl Sender {
         self.pending.count() == 0 && self.in_flight == 0
     }
 
-    /// The driver may read the file up to here.
-    pub(crate) fn reached(&self) -> u64 {
-        self.reached
+    /// Returns the offset up to which the driver may hash the file.
+    pub(crate) fn hashable_length(&self) -> u64 {
+        self.sent_end
     }
 
     pub(crate) fn view(&self) -> View {
         View {
             size: self.size,
-            done: self.reached.saturating_sub(self.in_flight),
+            done: self.sent_end.saturating_sub(self.in_flight),
             rate: self.bbr.bandwidth().min(self.rate_limit) as u64,
             cwnd: self.bbr.cwnd() as u64,
             in_flight: self.in_flight,

@@ -59,7 +59,7 @@ impl Client {
             let file = File::open(path).with_context(|| path.display().to_string())?;
             return self.put(file, name, resume, on_progress);
         }
-        // All steps first, because the server's directory may lie in this one.
+        // All steps are listed first, because the server's directory may lie inside this one.
         let (mut steps, mut all) = (Vec::new(), Summary::default());
         walk(path, name, &mut steps, &mut all)?;
         let (size, mut sent) = (all.bytes, 0);

@@ -234,12 +234,13 @@ impl Server {
     }
 
     /// Ends older transfers of the file that a client resumes, because that client has probably
-    /// left them. Two clients that both run take the file from each other only once.
+    /// abandoned them. Two running clients take the file from each other only once.
     fn take_over(&mut self, incoming: &Incoming, target: &Target) -> bool {
         let now = self.endpoint.now();
         let older = self.endpoint.connections.iter_mut().filter_map(|(local_id, connection)| {
-            let is_same = matches!(&connection.content, Content::Partial(Partial { target: other, .. })
-                if (&other.name, other.attributes) == (&target.name, target.attributes));
+            let is_same = matches!(&connection.content, Content::Partial(other)
+                if other.target.name == target.name
+                    && other.target.attributes == target.attributes);
             let is_protected = connection.has_taken_over
                 && connection.is_address_validated
                 && connection.peer.address != incoming.peer.address

@@ -89,7 +89,7 @@ fn files_arrive_intact_by_stop_and_wait() {
 
 #[test]
 fn datagrams_follow_the_mtu_of_the_path_in_both_directions() {
-    // From which second on the path carries how many bytes, and what the sender then uses.
+    // Each stage: its start in seconds, the path MTU, and the expected datagram size.
     let stages = [(0, 1_472, 1_452), (2, 1_252, 1_232), (6, 548, 512), (10, 1_392, 512)];
     let mtus = stages.map(|(from, mtu, _)| (Duration::from_secs(from), mtu)).to_vec();
     let put = Setup { mtus, rate_limit: Some(100_000), ..Setup::put(4_500_000) };
@@ -165,7 +165,7 @@ fn two_transfers_share_a_bottleneck() {
         run(&mut simulator, 100.0, 1, &mut done);
         let slower = CLIENTS.into_iter().find(|client| !done.contains(client)).expect("one");
         let view = &simulator.node(slower).expect("it runs").view()[0];
-        // The faster one had all of its bytes by then, so this is a third of both.
+        // The faster transfer is complete, so half of the slower one is a third of the total.
         let share = view.done as f64 / view.size as f64;
         assert!(share > 0.5, "{rate} bytes/s, {rtt} s, loss {loss}: {share:.2} as much");
     }

@@ -287,7 +287,7 @@ impl Node {
     /// Computes the hash as soon as the last byte can be read.
     fn hash(&mut self, now: Duration, number: u64, out: &mut Outbox<Self>) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
-        match connection.transfer.reached() {
+        match connection.transfer.hashable_length() {
             None => connection.is_hashed = false,
             Some(reached) if reached == self.setup.size && !connection.is_hashed => {
                 connection.is_hashed = true;
