@@ -38,7 +38,7 @@ spec:
                 0=raft-0.raft-nodes:50071,
                 1=raft-1.raft-nodes:50071,
                 2=raft-2.raft-nodes:50071
-            # The address of nodes that are not founding members.
+            # The address of nodes that are not initial members.
             - name: RAFT_ADDRESS
               value: $(RAFT_ID).raft-nodes:50071
             - name: RAFT_DIRECTORY

@@ -6,7 +6,7 @@ import { count, cut } from "/page/format.js";
 import { cell, columns, viewOf } from "./terms.js";
 import { clamp } from "/page/values.js";
 
-const WORDS = {
+const DESCRIPTIONS = {
   applied: "applied",
   committed: "committed, not applied yet",
   appended: "in the log, not committed",
@@ -34,15 +34,15 @@ export class Log {
     const step = size * 1.35;
     const longest = Math.max(...nodes.map((each) => [...each.name].length));
     const left = size * (1.1 + 0.58 * Math.min(longest, width < size * 30 ? 4 : 7));
-    const wide = size * 4.7;
-    const fit = clamp(Math.floor((width - left - wide - size * 3.7) / step), 4, 60);
+    const summaryWidth = size * 4.7;
+    const fit = clamp(Math.floor((width - left - summaryWidth - size * 3.7) / step), 4, 60);
     const views = nodes.map(viewOf);
     const window = columns(views, fit);
-    const high = size * 2;
+    const rowHeight = size * 2;
     const key = `${width} ${size} ${nodes.map((each) => each.key).join()}`;
-    if (key !== this.laid) {
-      this.laid = key;
-      this.build(nodes, { width, size, step, left, wide, fit, high });
+    if (key !== this.layoutKey) {
+      this.layoutKey = key;
+      this.build(nodes, { width, size, step, left, summaryWidth, fit, rowHeight });
     }
     this.heads.forEach((head, at) =>
       setText(head, (window.from + at) % 5 === 0 ? count(window.from + at) : ""),
@@ -65,10 +65,10 @@ export class Log {
       setText(row.earlyTitle, title);
       row.cells.forEach((rect, column) => {
         const index = window.from + column;
-        const is = view.seen && index <= window.to ? cell(view, index) : "absent";
-        if (row.kinds[column] === is) return;
-        row.kinds[column] = is;
-        rect.setAttribute("class", `cell ${is}`);
+        const state = view.seen && index <= window.to ? cell(view, index) : "absent";
+        if (row.kinds[column] === state) return;
+        row.kinds[column] = state;
+        rect.setAttribute("class", `cell ${state}`);
       });
     });
   }
@@ -79,16 +79,16 @@ export class Log {
       if (column < 0) continue;
       setText(
         rect.firstChild,
-        `${row.node.name}: entry ${row.from + column} is ${WORDS[row.kinds[column]]}`,
+        `${row.node.name}: entry ${row.from + column} is ${DESCRIPTIONS[row.kinds[column]]}`,
       );
     }
   }
 
-  build(nodes, { width, size, step, left, wide, fit, high }) {
+  build(nodes, { width, size, step, left, summaryWidth, fit, rowHeight }) {
     const top = size * 1.6;
-    const height = top + nodes.length * high + size * 0.4;
+    const height = top + nodes.length * rowHeight + size * 0.4;
     set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
-    const start = left + wide + size * 0.5;
+    const start = left + summaryWidth + size * 0.5;
     this.heads = Array.from({ length: fit }, (_, at) =>
       svg("text.log-head", {
         x: start + at * step + step / 2,
@@ -97,14 +97,14 @@ export class Log {
       }),
     );
     this.rows = nodes.map((node, at) => {
-      const y = top + at * high;
-      const tall = high - size * 0.5;
-      const middle = y + tall / 2;
+      const y = top + at * rowHeight;
+      const cellHeight = rowHeight - size * 0.5;
+      const middle = y + cellHeight / 2;
       const row = {
         name: svg("text.log-name", { x: 0, y: middle, dy: "0.35em" }),
-        early: svg("rect", { x: left, y, width: wide, height: tall, rx: 3 }),
+        early: svg("rect", { x: left, y, width: summaryWidth, height: cellHeight, rx: 3 }),
         earlyText: svg("text.log-early", {
-          x: left + wide / 2,
+          x: left + summaryWidth / 2,
           y: middle,
           dy: "0.35em",
           "text-anchor": "middle",
@@ -119,7 +119,7 @@ export class Log {
         cells: Array.from({ length: fit }, (_, column) =>
           svg(
             "rect",
-            { x: start + column * step, y, width: step - 3, height: tall, rx: 3 },
+            { x: start + column * step, y, width: step - 3, height: cellHeight, rx: 3 },
             svg("title"),
           ),
         ),
@@ -157,7 +157,7 @@ export const legend = (label, items) =>
 export const logLegend = () =>
   legend(
     "Legend of the logs",
-    Object.entries(WORDS)
+    Object.entries(DESCRIPTIONS)
       .filter(([kind]) => kind !== "absent")
       .map(([kind, words]) => [words, { class: `swatch block ${kind}` }]),
   );

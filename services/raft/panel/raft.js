@@ -7,8 +7,8 @@ import { age, count, cut, some, words } from "/page/format.js";
 import { Links } from "/page/links.js";
 import { Log, legend, logLegend } from "./log.js";
 import { links, nodesOf } from "/page/state.js";
-import { Strip } from "./strip.js";
-import { leaderOf, moves, stands, viewOf, votersOf } from "./terms.js";
+import { Timeline } from "./timeline.js";
+import { leaderOf, inferMessages, isCandidate, viewOf, votersOf } from "./terms.js";
 import { Timers } from "./timers.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { clamp, text } from "/page/values.js";
@@ -16,14 +16,14 @@ import { clamp, text } from "/page/values.js";
 /** Milliseconds of silence that complete the arc around a node. */
 const SILENCE_MS = 1000;
 /** The start and duration of each kind of message when an election happened between two views. */
-const FLIGHTS = { ask: [0, 420], vote: [340, 520], entry: [0, 480] };
+const FLIGHTS = { "request-vote": [0, 420], vote: [340, 520], entry: [0, 480] };
 const ELECTION_MS = 760;
 
 export class Drawing {
   constructor(app) {
     this.flights = new Flights();
     this.links = new Links();
-    this.tokens = svg("g");
+    this.glyphs = svg("g");
     this.arcs = svg("g.silences", { "aria-hidden": "true" });
     this.timers = new Timers();
     this.term = svg("text.big", { "text-anchor": "middle" });
@@ -37,24 +37,24 @@ export class Drawing {
       this.arcs,
       this.timers.layer,
       this.flights.layer,
-      this.tokens,
+      this.glyphs,
     );
     this.frame = element("div.frame", this.picture);
     this.keyed = new Keyed(
-      this.tokens,
+      this.glyphs,
       (_key, node) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: this.radius,
           detail: !this.crowded,
           gap: 0.55,
         }),
-      (token, node) => {
-        token.place(this.places.get(node.key));
+      (glyph, node) => {
+        glyph.place(this.places.get(node.key));
         const view = viewOf(node);
         const was = node.health === "unreachable" ? "was " : "";
-        token.update(node, app.now, app.chosen === node.key, {
+        glyph.update(node, app.now, app.chosen === node.key, {
           role: this.crowded ? "" : was + words(view.role),
-          detail: view.seen ? `t${view.term}${ballot(view)}` : "",
+          detail: view.seen ? `t${view.term}${voteLabel(view)}` : "",
         });
       },
       leave,
@@ -62,11 +62,11 @@ export class Drawing {
     this.keyedArcs = new Keyed(
       this.arcs,
       () => svg("circle", { fill: "none", pathLength: 100 }),
-      (made, item) => arc(made, item),
+      (circle, item) => arc(circle, item),
     );
     walk(this.picture, () => [...this.keyed.elements.values()]);
     this.log = new Log(app);
-    this.strip = new Strip(app);
+    this.timeline = new Timeline(app);
     this.facts = element("p.soft.numbers#raft-facts");
     this.element = element(
       "div.stack",
@@ -82,13 +82,13 @@ export class Drawing {
           this.facts,
         ),
       ),
-      this.strip.element,
+      this.timeline.element,
     );
     this.before = new Map();
   }
 
   /** Places the nodes on a circle. Many nodes are smaller and have less text. */
-  lay(nodes, width, size) {
+  layOut(nodes, width, size) {
     this.crowded = nodes.length > 12;
     this.radius = size * (this.crowded ? 1.2 : 1.8);
     const side = Math.min(width + size * 2, size * (this.crowded ? 44 : 34));
@@ -119,10 +119,10 @@ export class Drawing {
     if (width === 0) return;
     const size = unit();
     const key = `${width} ${size} ${nodes.map((each) => each.key).join()}`;
-    if (key !== this.laid) {
-      this.laid = key;
+    if (key !== this.layoutKey) {
+      this.layoutKey = key;
       const before = this.radius;
-      this.lay(nodes, width, size);
+      this.layOut(nodes, width, size);
       if (before !== this.radius) this.keyed.reset();
       this.drawn = null;
     }
@@ -144,9 +144,9 @@ export class Drawing {
     );
     this.keyed.show(nodes.map((each) => [each.key, each]));
     enter(this.keyed.elements.values());
-    this.move(nodes);
+    this.animateMessages(nodes);
     this.log.update(nodes, leader);
-    this.strip.update(app);
+    this.timeline.update(app);
     const view = leader ? viewOf(leader) : null;
     setText(
       this.facts,
@@ -157,16 +157,16 @@ export class Drawing {
     );
   }
 
-  move(nodes) {
+  animateMessages(nodes) {
     if (this.before.size > 0) {
-      const moved = moves(this.before, nodes);
+      const messages = inferMessages(this.before, nodes);
       // First the vote requests, then the votes, then the entries of the new leader.
-      const asked = moved.some(([kind]) => kind === "ask");
-      for (const [kind, from, to, label] of moved) {
+      const hasElection = messages.some(([kind]) => kind === "request-vote");
+      for (const [kind, from, to, label] of messages) {
         const [a, b] = [this.places.get(from), this.places.get(to)];
         if (!a || !b) continue;
         const [later, lasts] = FLIGHTS[kind];
-        const after = !asked ? 0 : kind === "entry" ? ELECTION_MS : later;
+        const after = !hasElection ? 0 : kind === "entry" ? ELECTION_MS : later;
         this.flights.launch({
           from: edge(a, b, this.radius),
           to: edge(b, a, this.radius),
@@ -186,17 +186,17 @@ export class Drawing {
 }
 
 /** The votes that a candidate has, or the vote of another node. */
-function ballot(view) {
-  if (stands(view)) return ` · ${view.votes.length} of ${votersOf(view).length} votes`;
+function voteLabel(view) {
+  if (isCandidate(view)) return ` · ${view.votes.length} of ${votersOf(view).length} votes`;
   return view.vote ? ` · voted ${view.vote === view.id ? "itself" : view.vote}` : "";
 }
 
 const ringLegend = () =>
   legend("Legend of the ring", [
-    ["election timer, reset by heartbeats", { "data-timer": "calm" }],
+    ["election timer, reset by heartbeats", { "data-timer": "reset" }],
     ["election timer running out", { "data-timer": "runs" }],
     ["the leader receives nothing from it", { "data-timer": "silent" }],
-    ["vote request", { "data-flight": "ask" }],
+    ["vote request", { "data-flight": "request-vote" }],
     ["vote", { "data-flight": "vote" }],
     ["entry", { "data-flight": "entry" }],
   ]);
@@ -211,10 +211,10 @@ function silences(nodes, leader, places, radius) {
     .map(([node, silent]) => [node.key, { spot: places.get(node.key), silent, radius }]);
 }
 
-function arc(made, { spot, silent, radius }) {
+function arc(circle, { spot, silent, radius }) {
   if (!spot) return;
   const part = clamp((silent / SILENCE_MS) * 100, 0, 100);
-  set(made, {
+  set(circle, {
     cx: spot.x,
     cy: spot.y,
     r: radius,

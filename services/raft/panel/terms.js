@@ -50,11 +50,11 @@ export function leaderOf(nodes) {
 }
 
 /** Whether a node is a candidate or a pre-candidate. */
-export const stands = (view) => view.role === "candidate" || view.role === "pre_candidate";
+export const isCandidate = (view) => view.role === "candidate" || view.role === "pre_candidate";
 
 /** The voters in the configuration of a node, by id. */
 export const votersOf = (view) =>
-  view.members.filter((member) => member.standing === "voter").map((member) => text(member.id));
+  view.members.filter((member) => member.role === "voter").map((member) => text(member.id));
 
 /**
  * The election timer of a node at a moment, or null: the remaining part, whether it is running, and
@@ -65,52 +65,66 @@ export function timerOf(node, now, still = false) {
   const election = record(record(node.view).election);
   const timeout = number(election.timeout_ms);
   if (timeout <= 0 || node.health === "unreachable") return null;
-  const quiet = number(election.quiet_ms);
+  const elapsed = number(election.elapsed_ms);
   const stopped = number(node.faults.suspended_until) > now;
   // A candidate waits for no heartbeat: its timer runs from the start.
-  const calm = quiet <= 0 && !stands(viewOf(node));
-  const most = stopped || still || calm ? 0 : number(election.heartbeat_ms);
-  const since = clamp(now - node.viewed, 0, most);
-  const left = clamp(1 - (quiet + since) / timeout, 0, 1);
-  const state = stopped ? "stopped" : calm ? "calm" : "runs";
-  return { left, runs: since < most && left > 0, state };
+  const isReset = elapsed <= 0 && !isCandidate(viewOf(node));
+  const maxElapsed = stopped || still || isReset ? 0 : number(election.heartbeat_ms);
+  const since = clamp(now - node.viewed, 0, maxElapsed);
+  const left = clamp(1 - (elapsed + since) / timeout, 0, 1);
+  const state = stopped ? "stopped" : isReset ? "reset" : "runs";
+  return { left, runs: since < maxElapsed && left > 0, state };
 }
 
 /** The vote requests of a candidate, one to each other voter. */
-function asks(node, was, is, byId) {
-  const again = is.role !== was.role || is.term !== was.term || is.timeout !== was.timeout;
+function voteRequests(node, previous, current, byId) {
+  const isNewElection =
+    current.role !== previous.role ||
+    current.term !== previous.term ||
+    current.timeout !== previous.timeout;
   // A node that became leader between two views was a candidate, too: it voted for itself.
-  const stood = stands(is) ? again : is.vote === is.id && is.term > was.term;
-  if (!stood) return [];
-  const term = is.role === "pre_candidate" ? is.term + 1 : is.term;
-  return votersOf(is)
+  const startedElection = isCandidate(current)
+    ? isNewElection
+    : current.vote === current.id && current.term > previous.term;
+  if (!startedElection) return [];
+  const term = current.role === "pre_candidate" ? current.term + 1 : current.term;
+  return votersOf(current)
     .map((id) => byId.get(id))
     .filter((other) => other && other !== node)
-    .map((other) => ["ask", node.key, other.key, `t${term}?`]);
+    .map((other) => ["request-vote", node.key, other.key, `t${term}?`]);
 }
 
 /** The messages between two views of the same nodes: [kind, from, to, label]. */
-export function moves(before, after) {
+export function inferMessages(before, after) {
   const leader = leaderOf(after);
   const byId = new Map(after.map((node) => [viewOf(node).id, node]));
   const found = [];
   for (const node of after) {
     const old = before.get(node.key);
     if (!old || old === node || !old.view) continue;
-    const [was, is] = [viewOf(old), viewOf(node)];
-    if (leader && node !== leader && is.last > was.last) {
-      const many = is.last - was.last;
-      found.push(["entry", leader.key, node.key, many > 1 ? `${many}` : `${is.last}`]);
+    const [previous, current] = [viewOf(old), viewOf(node)];
+    if (leader && node !== leader && current.last > previous.last) {
+      const entryCount = current.last - previous.last;
+      found.push([
+        "entry",
+        leader.key,
+        node.key,
+        entryCount > 1 ? `${entryCount}` : `${current.last}`,
+      ]);
     }
-    if (is.vote !== null && is.vote !== is.id && (is.vote !== was.vote || is.term !== was.term)) {
-      const to = byId.get(is.vote);
-      if (to) found.push(["vote", node.key, to.key, `t${is.term}`]);
+    if (
+      current.vote !== null &&
+      current.vote !== current.id &&
+      (current.vote !== previous.vote || current.term !== previous.term)
+    ) {
+      const to = byId.get(current.vote);
+      if (to) found.push(["vote", node.key, to.key, `t${current.term}`]);
     }
-    found.push(...asks(node, was, is, byId));
+    found.push(...voteRequests(node, previous, current, byId));
     // Only the pre-candidate shows pre-votes.
-    for (const id of is.role === "pre_candidate" ? is.votes : []) {
+    for (const id of current.role === "pre_candidate" ? current.votes : []) {
       const from = byId.get(id);
-      if (from && from !== node && !was.votes.includes(id)) {
+      if (from && from !== node && !previous.votes.includes(id)) {
         found.push(["vote", from.key, node.key, "yes"]);
       }
     }

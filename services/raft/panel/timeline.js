@@ -15,7 +15,7 @@ const SPANS = [
 // No term has the colour of a candidate.
 const COLOURS = 5;
 
-export class Strip {
+export class Timeline {
   constructor(app) {
     this.app = app;
     this.length = 120_000;
@@ -116,11 +116,11 @@ export class Strip {
       .sort(([a], [b]) => a.localeCompare(b, "en", { numeric: true }));
     const top = size * 1.7;
     const height = top + bands.length * lane + size * 1.6;
-    const made = [];
+    const shapes = [];
     const terms = new Map();
     bands.forEach(([key, segments], at) => {
       const y = top + at * lane;
-      made.push(text(cut(key.split("/").slice(1).join("/"), 5), 0, y + lane / 2, "log-name"));
+      shapes.push(text(cut(key.split("/").slice(1).join("/"), 5), 0, y + lane / 2, "log-name"));
       for (const each of segments) {
         if (each.role === "gone") continue;
         const [x1, x2] = [x(each.from), x(each.to)];
@@ -129,7 +129,7 @@ export class Strip {
           terms.set(each.term, known ? [Math.min(known[0], x1), Math.max(known[1], x2)] : [x1, x2]);
         }
         const width = Math.max(1, x2 - x1);
-        made.push(svg("rect", { class: kindOf(each), x: x1, y, width, height: lane - 3, rx: 2 }));
+        shapes.push(svg("rect", { class: kindOf(each), x: x1, y, width, height: lane - 3, rx: 2 }));
       }
     });
     let free = 0;
@@ -137,28 +137,28 @@ export class Strip {
       const label = `t${cut(String(term), 8)}`;
       if (x1 < free) continue;
       free = x1 + label.length * size * 0.7 + 6;
-      made.push(
+      shapes.push(
         svg("line.strip-term", { x1, x2: x1, y1: size * 0.4, y2: height - size * 1.4 }),
         text(label, Math.min(x1 + 4, width - label.length * size * 0.5), size * 0.9, "log-head"),
       );
     }
-    const many = width > size * 40 ? 6 : 3;
-    for (let part = 0; part < many; part += 1) {
-      const at = from + (this.length * part) / many;
-      made.push(text(clock(at), x(at), height - size * 0.5, "log-head"));
+    const tickCount = width > size * 40 ? 6 : 3;
+    for (let part = 0; part < tickCount; part += 1) {
+      const at = from + (this.length * part) / tickCount;
+      shapes.push(text(clock(at), x(at), height - size * 0.5, "log-head"));
     }
     if (!app.live) {
       const now = x(app.now);
-      made.push(svg("line.strip-now", { x1: now, x2: now, y1: 0, y2: height - size * 1.4 }));
+      shapes.push(svg("line.strip-now", { x1: now, x2: now, y1: 0, y2: height - size * 1.4 }));
     }
-    const who = [...terms.keys()].map((term) => `term ${term}`).join(", ") || "none";
+    const termList = [...terms.keys()].map((term) => `term ${term}`).join(", ") || "none";
     set(this.picture, {
       viewBox: `0 0 ${width} ${height}`,
       width,
       height,
-      "aria-label": `Terms with a leader from ${clock(from)} to ${clock(to)}: ${who}`,
+      "aria-label": `Terms with a leader from ${clock(from)} to ${clock(to)}: ${termList}`,
     });
-    this.picture.replaceChildren(...elements);
+    this.picture.replaceChildren(...shapes);
     this.nowButton.hidden = this.end === null;
   }
 }

@@ -11,7 +11,7 @@ export class Timers {
     this.keyed = new Keyed(
       this.layer,
       () => svg("circle", { fill: "none", pathLength: 100 }),
-      (made, item) => this.draw(made, item),
+      (circle, item) => this.draw(circle, item),
     );
     this.items = [];
     this.running = false;
@@ -37,10 +37,10 @@ export class Timers {
     });
   }
 
-  draw(made, { node, spot, radius }) {
+  draw(circle, { node, spot, radius }) {
     const { left, runs, state } = timerOf(node, this.now, reduced());
     this.runs ||= runs;
-    set(made, {
+    set(circle, {
       cx: spot.x,
       cy: spot.y,
       r: radius,

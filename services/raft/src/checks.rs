@@ -45,8 +45,8 @@ struct DurableState {
     started: Option<u64>,
 }
 
-/// A vote that differs from the one before a restart, until a witness confirms that both belong to
-/// the same cluster.
+/// A vote that differs from the one before a restart. It counts once a process that ran through the
+/// restart (a witness) shows that both belong to the same cluster.
 #[derive(Debug)]
 struct ChangedVote {
     durable: DurableState,
@@ -63,27 +63,29 @@ struct ExpectedLog {
     started: u64,
     /// The length that every new view of the server must reach.
     required: u64,
-    /// The leader's latest value, and its time.
-    recent: (u64, u64),
+    /// The leader's latest match index.
+    recent: u64,
+    /// When the leader reported it.
+    recent_at: u64,
 }
 
 impl ExpectedLog {
     /// Requires the latest value once every new view must include it.
     fn update_required(&mut self, steady: u64) -> bool {
-        let is_due = self.recent.1.saturating_add(VIEW_DELAY_MS) <= steady;
+        let is_due = self.recent_at.saturating_add(VIEW_DELAY_MS) <= steady;
         if is_due {
-            self.required = self.recent.0;
+            self.required = self.recent;
         }
         is_due
     }
 
     /// Records the value in a new view of the leader.
     fn record(&mut self, matched: u64, steady: u64) {
-        if matched < self.recent.0 {
+        if matched < self.recent {
             // The leader starts again at 0 for a member that was removed and added.
-            (self.required, self.recent) = (0, (matched, steady));
+            (self.required, self.recent, self.recent_at) = (0, matched, steady);
         } else if self.update_required(steady) {
-            self.recent = (matched, steady);
+            (self.recent, self.recent_at) = (matched, steady);
         }
     }
 }
@@ -100,12 +102,12 @@ struct Server {
 pub(crate) struct RaftChecks {
     servers: BTreeMap<String, Server>,
     terms: Terms,
-    one_leader: Verdict,
+    election_safety: Verdict,
     one_vote: Verdict,
-    forward: Verdict,
-    in_order: Verdict,
-    leader_has_all: Verdict,
-    copies_stay: Verdict,
+    monotonic: Verdict,
+    index_order: Verdict,
+    leader_completeness: Verdict,
+    match_index: Verdict,
 }
 
 impl Default for RaftChecks {
@@ -113,26 +115,29 @@ impl Default for RaftChecks {
         Self {
             servers: BTreeMap::new(),
             terms: Terms::default(),
-            one_leader: Verdict::new("raft/one-leader", "Each term has at most one leader"),
+            election_safety: Verdict::new(
+                "raft/election-safety",
+                "Each term has at most one leader",
+            ),
             one_vote: Verdict::new(
                 "raft/one-vote",
                 "A node votes at most once per term, even after a restart",
             ),
-            forward: Verdict::new(
-                "raft/forward",
+            monotonic: Verdict::new(
+                "raft/monotonic",
                 "Term, commit index and applied index never decrease while a process runs",
             ),
-            in_order: Verdict::new(
-                "raft/in-order",
+            index_order: Verdict::new(
+                "raft/index-order",
                 "In each log: snapshot ≤ applied ≤ committed ≤ last, without a gap after the \
                  snapshot",
             ),
-            leader_has_all: Verdict::new(
-                "raft/leader-has-all",
+            leader_completeness: Verdict::new(
+                "raft/leader-completeness",
                 "The log of a leader is at least as long as the log that earlier terms committed",
             ),
-            copies_stay: Verdict::new(
-                "raft/copies-stay",
+            match_index: Verdict::new(
+                "raft/match-index",
                 "The log of a follower is at least as long as its leader knew it to be 5 s before",
             ),
         }
@@ -141,9 +146,16 @@ impl Default for RaftChecks {
 
 impl Checks for RaftChecks {
     fn verdicts(&mut self) -> Vec<&mut Verdict> {
-        let Self { one_leader, one_vote, forward, in_order, leader_has_all, copies_stay, .. } =
-            self;
-        vec![one_leader, one_vote, forward, in_order, leader_has_all, copies_stay]
+        let Self {
+            election_safety,
+            one_vote,
+            monotonic,
+            index_order,
+            leader_completeness,
+            match_index,
+            ..
+        } = self;
+        vec![election_safety, one_vote, monotonic, index_order, leader_completeness, match_index]
     }
 
     fn forget(&mut self, _: Time, key: &str) {
@@ -165,9 +177,9 @@ impl Checks for RaftChecks {
         let Some(view) = view.and_then(|view| View::read(view, node.name)) else { return };
         let started = node.started;
         let inconsistency = view.inconsistency();
-        self.in_order.judge(
+        self.index_order.judge(
             at,
-            inconsistency.map(|wrong| format!("{} at {}: {wrong}", node.key, clock(at))),
+            inconsistency.map(|problem| format!("{} at {}: {problem}", node.key, clock(at))),
         );
         let mut server = self.servers.remove(node.key).unwrap_or_default();
         if let Some(before) = server.last_view.take().filter(|last_view| last_view.is_of(started)) {
@@ -177,8 +189,8 @@ impl Checks for RaftChecks {
         self.compare_with_durable_state(at, &mut server, node, &view);
         self.check_leader(at, node, &view, processes);
         self.check_log_length(at, steady, node, &view, &mut server);
-        if view.leads {
-            self.record_expected_logs((at, steady), &view, processes);
+        if view.is_leader {
+            self.record_expected_logs(at, steady, &view, processes);
         }
         server.last_view = Some(LastView { view, at, started });
         self.servers.insert(node.key.to_owned(), server);
@@ -189,19 +201,19 @@ impl Checks for RaftChecks {
 impl RaftChecks {
     fn compare_views(&mut self, at: u64, key: &str, before: &LastView, view: &View) {
         let old = &before.view;
-        let marks = [
+        let values = [
             ("term", old.term, view.term),
             ("committed", old.commit, view.commit),
             ("applied", old.applied, view.applied),
         ];
-        let back = marks.into_iter().filter(|(_, from, to)| to < from);
+        let decreases = values.into_iter().filter(|(_, from, to)| to < from);
         let (then, when) = (clock(before.at), clock(at));
-        let back = back.map(|(what, from, to)| {
+        let decreases = decreases.map(|(what, from, to)| {
             format!(
                 "{key}: {what} fell from {from} at {then} to {to} at {when} in the same process"
             )
         });
-        self.forward.judge(at, back.collect::<Vec<_>>());
+        self.monotonic.judge(at, decreases.collect::<Vec<_>>());
         if let Some(vote) = old.vote.filter(|_| old.term == view.term) {
             let other = (view.vote != Some(vote)).then(|| {
                 let now = view.vote.map_or("no node".to_owned(), |vote| vote.to_string());
@@ -254,15 +266,15 @@ impl RaftChecks {
 
     fn check_leader(&mut self, at: u64, node: &Observation, view: &View, processes: &Processes) {
         let (Some(leader), Some(started)) = (view.known_leader(), node.started) else { return };
-        self.terms.record_leader(view.term, leader, (at, started), node.key);
-        self.one_leader.judge(at, None);
-        if !view.leads {
+        self.terms.record_leader(view.term, leader, at, started, node.key);
+        self.election_safety.judge(at, None);
+        if !view.is_leader {
             return;
         }
         let lacking = self
             .terms
             .missing_commit(view.term, view.last, |seen| processes.connect(seen, started));
-        self.leader_has_all.judge(
+        self.leader_completeness.judge(
             at,
             lacking.map(|(term, commit, seen)| {
                 format!(
@@ -279,19 +291,19 @@ impl RaftChecks {
     }
 
     /// Records how much of each server's log the leader relies on.
-    fn record_expected_logs(
-        &mut self,
-        (at, steady): (u64, u64),
-        view: &View,
-        processes: &Processes,
-    ) {
+    fn record_expected_logs(&mut self, at: u64, steady: u64, view: &View, processes: &Processes) {
         for &(id, matched) in &view.matched {
             let key = format!("raft/{id}");
             let Some(server) = self.servers.get_mut(&key) else { continue };
             let started = processes.started(&key).filter(|started| is_certain(*started, at));
             let Some(started) = started else { continue };
-            let fresh =
-                ExpectedLog { term: view.term, started, required: 0, recent: (matched, steady) };
+            let fresh = ExpectedLog {
+                term: view.term,
+                started,
+                required: 0,
+                recent: matched,
+                recent_at: steady,
+            };
             match &mut server.expected {
                 Some(expected) if (expected.term, expected.started) == (view.term, started) => {
                     expected.record(matched, steady);
@@ -312,14 +324,14 @@ impl RaftChecks {
         server: &mut Server,
     ) {
         let Some(expected) = &mut server.expected else { return };
-        if expected.term != view.term || Some(expected.started) != node.started || view.leads {
+        if expected.term != view.term || Some(expected.started) != node.started || view.is_leader {
             return;
         }
         expected.update_required(steady);
         if expected.required == 0 {
             return;
         }
-        let lacks = (view.last < expected.required).then(|| {
+        let violation = (view.last < expected.required).then(|| {
             format!(
                 "{}: the leader of term {} had confirmed entries up to {}, but the log ended with \
                  {} at {}",
@@ -330,7 +342,7 @@ impl RaftChecks {
                 clock(at)
             )
         });
-        self.copies_stay.judge(at, lacks);
+        self.match_index.judge(at, violation);
     }
 
     /// Checks pending contradictions again, because a new witness may connect them.
@@ -345,17 +357,18 @@ impl RaftChecks {
                 continue;
             };
             let before = durable.vote.unwrap_or_default();
-            let against = format!(
+            let violation = format!(
                 "{key}: voted in term {} for {before} at {}, and after a restart for {vote} at {}",
                 durable.term,
                 clock(durable.at),
                 clock(when)
             );
-            self.one_vote.judge(at, Some(against));
+            self.one_vote.judge(at, Some(violation));
         }
-        let against = self.terms.conflicting_leaders(|seen, began| processes.connect(seen, began));
-        for against in against {
-            self.one_leader.judge(at, Some(against));
+        let violation =
+            self.terms.conflicting_leaders(|seen, began| processes.connect(seen, began));
+        for violation in violation {
+            self.election_safety.judge(at, Some(violation));
         }
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chassis::client::Backoff;
 use chassis::client::channel::{Connector, is_address, reason};
 use proto::ensemble::raft::v1 as pb;
 use serde::Serialize;
@@ -32,10 +33,10 @@ pub use self::session::Session;
 pub use self::watch::Watch;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
-/// The longest pause: a fraction of the time that an election takes.
+/// The longest backoff: a fraction of the time that an election takes.
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
-/// Redirects that one call follows without a pause, because two nodes may name each other as
-/// leader.
+/// The number of redirects that one call follows without a backoff, because two nodes may name each
+/// other as leader.
 const REDIRECTS_LIMIT: u32 = 2;
 
 /// Timeouts of a client.
@@ -71,12 +72,12 @@ pub struct Client {
     options: Options,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct CallProgress {
     /// Whether an earlier attempt may have been executed.
     maybe_executed: bool,
     redirects: u32,
-    backoffs: u32,
+    backoff: Backoff,
     timeouts: u32,
     /// The latest failure.
     reason: String,
@@ -115,17 +116,17 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The request was rejected, or no leader answered before the deadline.
+    /// The request was rejected, or no leader responded before the deadline.
     pub async fn send<Q: LeaderRequest>(&self, request: Q) -> Result<Q::Response, Error> {
         self.call(request, Destination::Leader, self.new_deadline()).await
     }
 
-    /// Sends a read to any node, which spreads the load. The answer is linearizable unless the
+    /// Sends a read to any node, which spreads the load. The response is linearizable unless the
     /// request accepts a stale one.
     ///
     /// # Errors
     ///
-    /// The request was rejected, or no node answered before the deadline.
+    /// The request was rejected, or no node responded before the deadline.
     pub async fn send_to_any<Q: LeaderRequest>(&self, request: Q) -> Result<Q::Response, Error> {
         self.call(request, Destination::AnyNode, self.new_deadline()).await
     }
@@ -134,7 +135,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The node rejected the request, or did not answer before the deadline.
+    /// The node rejected the request, or did not respond before the deadline.
     pub async fn send_to<Q: Request>(
         &self,
         address: &str,
@@ -181,7 +182,7 @@ impl Client {
             if Instant::now() >= deadline {
                 return Err(progress.error());
             }
-            self.back_off(&mut progress, deadline).await;
+            progress.back_off(deadline).await;
         }
     }
 
@@ -189,10 +190,10 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The node did not answer before the deadline.
+    /// The node did not respond before the deadline.
     pub async fn leader_of(&self, address: &str) -> Result<Option<Leader>, Error> {
-        let answer = self.send_to(address, pb::GetLeaderRequest {}).await?;
-        Ok(answer.id.map(|id| Leader { id, address: answer.address }))
+        let response = self.send_to(address, pb::GetLeaderRequest {}).await?;
+        Ok(response.id.map(|id| Leader { id, address: response.address }))
     }
 
     /// Subscribes to the changes of the keys with a prefix: those after the given version, or those
@@ -219,13 +220,13 @@ impl Client {
         Instant::now() + self.options.deadline
     }
 
-    /// Returns the leader if it answers a read through this node. The leader that the node reports
+    /// Returns the leader if it serves a read through this node. The leader that the node reports
     /// is not enough, because it may be outdated by the length of an election.
     async fn confirmed_leader(&self, address: &str) -> Result<Option<Leader>, Error> {
         if self.leader_of(address).await?.is_none() {
             return Ok(None);
         }
-        // Any key will do: a leader answers reads only while a majority follows it.
+        // Any key will do: a leader serves reads only while a majority follows it.
         let read = pb::GetRequest { key: "leader".into(), ..<_>::default() };
         match self.send_to(address, read).await {
             Ok(_) => self.leader_of(address).await,
@@ -233,7 +234,7 @@ impl Client {
         }
     }
 
-    /// Retries until a node answers, the error is permanent, the deadline passes, or an attempt
+    /// Retries until a node responds, the error is permanent, the deadline passes, or an attempt
     /// that is not idempotent may have been executed.
     async fn call<Q: LeaderRequest>(
         &self,
@@ -246,16 +247,16 @@ impl Client {
         loop {
             let reached = self.nodes.reach(destination, deadline).await;
             let (channel, target) = reached.map_err(|reason| progress.error_with(reason))?;
-            request.route(if target.forward { pb::Route::Forward } else { pb::Route::Here });
+            request.route(if target.forward { pb::Route::Forward } else { pb::Route::Redirect });
             let mut until = deadline;
             if is_idempotent {
                 let attempt = self.options.attempt * 2_u32.pow(progress.timeouts.min(10));
                 until = until.min(Instant::now() + attempt);
             }
             let failure = match timeout_at(until, request.clone().send(channel)).await {
-                Ok(Ok(answer)) => {
+                Ok(Ok(response)) => {
                     self.nodes.record_success(&target);
-                    return Ok(answer.into_inner());
+                    return Ok(response.into_inner());
                 }
                 Ok(Err(status)) => self.handle_failure(&target, &status, &mut progress),
                 Err(_) => self.handle_timeout(&target, until < deadline, &mut progress),
@@ -311,7 +312,7 @@ impl Client {
         had_full_time: bool,
         progress: &mut CallProgress,
     ) -> Failure {
-        progress.reason = format!("{}: no answer in time", target.address);
+        progress.reason = format!("{}: no response in time", target.address);
         progress.timeouts += 1;
         if had_full_time {
             self.nodes.record_timeout(target, &progress.reason);
@@ -334,7 +335,8 @@ impl Client {
             }
             Failure::Permanent(error) => return Err(error),
             Failure::Busy(delay) => {
-                let until = Instant::now() + delay + self.nodes.jittered(MIN_BACKOFF);
+                let jitter = Backoff::new(MIN_BACKOFF, MIN_BACKOFF).next_delay();
+                let until = Instant::now() + delay + jitter;
                 sleep_until(until.min(deadline)).await;
             }
             // The node is in backoff, so the next attempt uses another one.
@@ -344,21 +346,25 @@ impl Client {
             | Failure::NotExecuted
             | Failure::Broken
             | Failure::OutcomeUnknown => {
-                self.back_off(progress, deadline).await;
+                progress.back_off(deadline).await;
             }
         }
         Ok(())
     }
+}
 
-    async fn back_off(&self, progress: &mut CallProgress, deadline: Instant) {
-        let backoff = MIN_BACKOFF * 2_u32.pow(progress.backoffs.min(10));
-        progress.backoffs += 1;
-        let until = Instant::now() + self.nodes.jittered(backoff.min(MAX_BACKOFF));
-        sleep_until(until.min(deadline)).await;
+impl Default for CallProgress {
+    fn default() -> Self {
+        let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        Self { maybe_executed: false, redirects: 0, backoff, timeouts: 0, reason: String::new() }
     }
 }
 
 impl CallProgress {
+    async fn back_off(&mut self, deadline: Instant) {
+        sleep_until(deadline.min(Instant::now() + self.backoff.next_delay())).await;
+    }
+
     fn error(&mut self) -> Error {
         let reason = std::mem::take(&mut self.reason);
         if self.maybe_executed { Error::Unknown(reason) } else { Error::Unavailable(reason) }

@@ -39,7 +39,7 @@ Exit codes: 0 done; 1 failed; 2 wrong usage; 3 the condition of put, delete or c
 enum Raft {
     #[command(flatten)]
     Keys(Keys),
-    /// Show the state of every node; exit with 1 if one does not answer
+    /// Show the state of every node; exit with 1 if one does not respond
     Status {
         /// Repeat every so many seconds
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "1",
@@ -48,7 +48,7 @@ enum Raft {
     },
     /// Show which node leads
     Leader,
-    /// Hand leadership to another node
+    /// Transfer leadership to another node
     Transfer {
         /// The id of the next leader, which must be a voter [default: the one with the longest log]
         to: Option<u64>,
@@ -148,8 +148,8 @@ impl Run for Raft {
                 };
                 let request = pb::SuspendRequest { period: seconds };
                 client.send_to(&node, request).await.map_err(failure("suspend"))?;
-                let answer = json!({ "done": true, "suspended": seconds });
-                session.answer(format!("suspended for {seconds} s"), answer).await;
+                let response = json!({ "done": true, "suspended": seconds });
+                session.answer(format!("suspended for {seconds} s"), response).await;
             }
             Self::Lease(command) => command.run(session, client).await?,
             Self::Member(command) => command.run(session, client).await?,
@@ -173,9 +173,9 @@ impl Run for Raft {
                 let request = pb::GetValRequest { key };
                 let found = client.send_to(&connected(session)?, request).await?;
                 let value = found.success.then_some(found.value);
-                let answer = json!({ "success": found.success, "value": value });
+                let response = json!({ "success": found.success, "value": value });
                 let text = value.as_deref().unwrap_or("None");
-                session.value(format!("{text}\n"), text, answer).await;
+                session.value(format!("{text}\n"), text, response).await;
                 succeeded(found.success)?;
             }
         }
@@ -189,13 +189,14 @@ fn connected(session: &Session) -> Result<String, Failure> {
     session.endpoint()?.ok_or_else(missing)
 }
 
-/// Ends a command of the original client with exit code 1 if its answer is negative.
+/// Ends a command of the legacy client (see `docs/origin.md`) with exit code 1 if it did not
+/// succeed.
 fn succeeded(success: bool) -> Result<(), Failure> {
     if success { Ok(()) } else { Err(Failure::silent(1)) }
 }
 
 /// Runs a write in a session, so that it takes effect only once, however often it is sent.
-async fn once<Q: Command>(client: &Client, write: Q) -> Result<Q::Response, Error> {
+async fn send_in_session<Q: Command>(client: &Client, write: Q) -> Result<Q::Response, Error> {
     let mut session = client.session();
     let outcome = session.send(write).await;
     // A session that cannot be closed expires after an hour.

@@ -1,4 +1,4 @@
-//! The founding members, from the file `config.conf` or from a variable.
+//! The initial members, from the file `config.conf` or from a variable.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use chassis::client::channel::is_address;
 use protocol::NodeId;
-use raft_protocol::{Configuration, Member, Standing};
+use raft_protocol::{Configuration, Member, MemberRole};
 
 const FILE_LIMIT: u64 = 1 << 20;
 
@@ -17,11 +17,11 @@ pub(crate) struct Members(pub(crate) BTreeMap<NodeId, String>);
 impl Members {
     /// Reads a file with a line `id address port` for each member.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let shown = path.display();
-        let length = std::fs::metadata(path).with_context(|| format!("{shown}"))?.len();
-        ensure!(length <= FILE_LIMIT, "{shown}: {length} bytes; the file is too large");
-        let text = std::fs::read_to_string(path).with_context(|| format!("{shown}"))?;
-        Self::parse_file(&text).with_context(|| format!("{shown}"))
+        let file = path.display();
+        let length = std::fs::metadata(path).with_context(|| format!("{file}"))?.len();
+        ensure!(length <= FILE_LIMIT, "{file}: {length} bytes; the file is too large");
+        let text = std::fs::read_to_string(path).with_context(|| format!("{file}"))?;
+        Self::parse_file(&text).with_context(|| format!("{file}"))
     }
 
     fn parse_file(text: &str) -> anyhow::Result<Self> {
@@ -80,11 +80,11 @@ impl Members {
         Ok(self)
     }
 
-    /// The initial configuration, in which every founder is a voter.
+    /// The initial configuration, in which every member is a voter.
     pub(crate) fn initial_configuration(&self) -> Configuration {
         let voter = |(id, address): (&NodeId, &String)| {
             let address = Arc::from(address.as_str());
-            (*id, Member { address, standing: Standing::Voter })
+            (*id, Member { address, role: MemberRole::Voter })
         };
         Configuration { members: self.0.iter().map(voter).collect() }
     }

@@ -6,14 +6,14 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `protocol/` | the algorithm and the store, without any I/O (crate `raft-protocol`) |
-//! | `role.rs`, `config.rs` | the process `raft-node`, its settings and its founding members |
-//! | `service.rs` | its gRPC services, and the connections between the nodes |
+//! | `role.rs`, `config.rs` | the process `raft-node`, its settings and its initial members |
+//! | `service.rs` | its gRPC services, and the transport between the nodes |
 //! | `storage.rs` | the log, the term, the vote and the snapshots on disk |
 //! | `wire.rs` | the protocol's types as protobuf, for the network and the disk |
 //! | `client.rs` | the typed client, which finds the leader and retries idempotent requests |
 //! | `commands.rs` | `ensemble raft …`, which is also the form in the console |
 //! | `checks.rs` | the guarantees, checked by the console on the views of the nodes |
-//! | `workload.rs` | what `ensemble test raft` does, and the rules that it can break |
+//! | `workload.rs` | what `ensemble test raft` does, and the bugs that it can inject |
 //! | `panel/` | its page in the console |
 
 mod checks;
@@ -41,7 +41,7 @@ pub static PANEL: Panel = Panel {
     scripts: &[
         ("raft.js", include_str!("../panel/raft.js")),
         ("log.js", include_str!("../panel/log.js")),
-        ("strip.js", include_str!("../panel/strip.js")),
+        ("timeline.js", include_str!("../panel/timeline.js")),
         ("terms.js", include_str!("../panel/terms.js")),
         ("timers.js", include_str!("../panel/timers.js")),
     ],

@@ -17,7 +17,7 @@ use crate::config::{Members, parse_id};
 use crate::service::{Node, Service, metrics};
 use crate::storage::{Owner, Storage};
 
-/// The default file of the founding members.
+/// The default file of the initial members.
 const CONFIG_FILE: &str = "config.conf";
 
 chassis::settings! {
@@ -25,17 +25,17 @@ chassis::settings! {
     pub(crate) struct Settings from "RAFT_" {
         /// The id of this node: a number, or a name that ends with one, such as `raft-3`.
         id: String = "",
-        /// The file of the founding members, with a line `id address port` for each. The default is
+        /// The file of the initial members, with a line `id address port` for each. The default is
         /// `config.conf`, unless RAFT_MEMBERS is set.
         config: Option<String> = "",
-        /// The founding members, instead of a file: `1=host:port,2=host:port,…`.
+        /// The initial members, instead of a file: `1=host:port,2=host:port,…`.
         members: Option<String> = "",
-        /// The address of this node, `host:port`, if it is not a founding member. It then asks the
-        /// cluster to add it.
+        /// The address of this node, `host:port`, if it is not an initial member. It then sends the
+        /// cluster a request to add it.
         address: Option<String> = "",
         /// `on` joins as a learner, which receives the log but does not vote until it is promoted.
         learner: Switch = "off",
-        /// The folder for the log and snapshots of this node alone [default: `raft-data-ID`].
+        /// The directory for the log and snapshots of this node alone [default: `raft-data-ID`].
         directory: Option<String> = "",
         /// The name of the cluster. Nodes of other clusters are rejected.
         cluster: String = "ensemble",
@@ -45,13 +45,13 @@ chassis::settings! {
         election_min_ms: u64 = "150",
         /// The longest election timeout, in milliseconds. Each timeout is random between the two.
         election_max_ms: u64 = "300",
-        /// The most bytes of keys and values, in mebibytes.
+        /// The maximum size of keys and values, in mebibytes.
         store_mib: u64 = "256",
         /// The size of the log in memory that triggers a snapshot, in kibibytes.
         log_kib: usize = "65536",
-        /// `on` lets the leader answer reads without asking the other nodes while no other leader
-        /// can exist. This is faster, but correct only if the clocks of all nodes run equally fast
-        /// within a tenth. All nodes need the same value.
+        /// `on` lets the leader serve reads without a round of heartbeats while its lease lasts.
+        /// This is faster, but correct only if the clocks of all nodes drift by at most a tenth.
+        /// All nodes need the same value.
         lease_reads: Switch = "off",
     }
 }
@@ -59,7 +59,7 @@ chassis::settings! {
 /// A node of the replicated store.
 pub static NODE: Role = Role {
     name: "raft-node",
-    about: "A node of a replicated key-value store by Raft.",
+    about: "A node of a key-value store that is replicated with Raft.",
     variables: (Settings::PREFIX, Settings::VARIABLES),
     arguments: &["RAFT_ID"],
     address,
@@ -70,19 +70,21 @@ pub static NODE: Role = Role {
 /// Every role of the store.
 pub static ROLES: &[&Role] = &[&NODE];
 
-/// The founding members, and this node's id and address.
+/// The initial members, and this node's id and address.
 struct Identity {
     me: NodeId,
-    founders: Members,
+    initial_members: Members,
     address: String,
 }
 
 impl Identity {
-    fn of(settings: &Settings) -> anyhow::Result<Self> {
+    fn from_settings(settings: &Settings) -> anyhow::Result<Self> {
         let me = parse_id(&settings.id).context("RAFT_ID")?;
-        let founders = match (&settings.members, &settings.config) {
+        let initial_members = match (&settings.members, &settings.config) {
             (Some(_), Some(_)) => {
-                anyhow::bail!("RAFT_MEMBERS and RAFT_CONFIG both name the founders; set only one")
+                anyhow::bail!(
+                    "RAFT_MEMBERS and RAFT_CONFIG both name the initial members; set only one"
+                )
             }
             (Some(members), None) => Members::parse(members).context("RAFT_MEMBERS")?,
             (None, Some(path)) => Members::read(Path::new(path)).context("RAFT_CONFIG")?,
@@ -91,87 +93,88 @@ impl Identity {
                  RAFT_CONFIG=FILE, or create config.conf",
             )?,
         };
-        let address = match (founders.0.get(&me), &settings.address) {
+        let address = match (initial_members.0.get(&me), &settings.address) {
             (Some(address), _) | (None, Some(address)) => address.clone(),
             (None, None) => {
-                let known = founders.0.keys().map(|id| id.0.to_string()).collect::<Vec<_>>();
+                let known = initial_members.0.keys().map(|id| id.0.to_string()).collect::<Vec<_>>();
                 anyhow::bail!(
-                    "RAFT_ID={}: not a founding member, which are {}; add it there, or set \
+                    "RAFT_ID={}: not an initial member, which are {}; add it there, or set \
                      RAFT_ADDRESS so that it joins them",
                     settings.id,
                     known.join(", ")
                 )
             }
         };
-        Ok(Self { me, founders, address })
+        Ok(Self { me, initial_members, address })
     }
 
-    fn is_founder(&self) -> bool {
-        self.founders.0.contains_key(&self.me)
+    fn is_initial_member(&self) -> bool {
+        self.initial_members.0.contains_key(&self.me)
     }
 }
 
 fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
     let settings: Settings = environment.read()?;
-    let identity = Identity::of(&settings)?;
+    let identity = Identity::from_settings(&settings)?;
     protocol_config(&settings, identity.me)?;
     chassis::resolve(&identity.address, &format!("node {}", settings.id))
 }
 
 fn protocol_config(settings: &Settings, me: NodeId) -> anyhow::Result<Config> {
-    let (least, most) = (settings.election_min_ms, settings.election_max_ms);
+    let (min_ms, max_ms) = (settings.election_min_ms, settings.election_max_ms);
     let heartbeat = settings.heartbeat_ms;
     for (name, value, limit) in [
         ("RAFT_HEARTBEAT_MS", heartbeat, 10_000),
-        ("RAFT_ELECTION_MIN_MS", least, 60_000),
-        ("RAFT_ELECTION_MAX_MS", most, 120_000),
+        ("RAFT_ELECTION_MIN_MS", min_ms, 60_000),
+        ("RAFT_ELECTION_MAX_MS", max_ms, 120_000),
         ("RAFT_STORE_MIB", settings.store_mib, 65_536),
         ("RAFT_LOG_KIB", settings.log_kib as u64, 1 << 20),
     ] {
         ensure!((1..=limit).contains(&value), "{name}={value}: use 1 to {limit}");
     }
     ensure!(
-        least >= 2 * heartbeat,
-        "RAFT_ELECTION_MIN_MS={least}: use at least twice RAFT_HEARTBEAT_MS={heartbeat}, or \
+        min_ms >= 2 * heartbeat,
+        "RAFT_ELECTION_MIN_MS={min_ms}: use at least twice RAFT_HEARTBEAT_MS={heartbeat}, or \
          followers replace a live leader"
     );
     ensure!(
-        most > least,
-        "RAFT_ELECTION_MAX_MS={most}: use more than RAFT_ELECTION_MIN_MS={least}, or all nodes \
+        max_ms > min_ms,
+        "RAFT_ELECTION_MAX_MS={max_ms}: use more than RAFT_ELECTION_MIN_MS={min_ms}, or all nodes \
          become candidates at once"
     );
     Ok(Config {
-        election: Duration::from_millis(least)..=Duration::from_millis(most),
-        heartbeat: Duration::from_millis(heartbeat),
+        election_timeout: Duration::from_millis(min_ms)..=Duration::from_millis(max_ms),
+        heartbeat_interval: Duration::from_millis(heartbeat),
         lease_reads: settings.lease_reads == Switch::On,
         store_bytes: settings.store_mib << 20,
         log_bytes: settings.log_kib << 10,
-        ..Config::of(me)
+        ..Config::new(me)
     })
 }
 
 async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
-    let identity = Identity::of(&settings)?;
+    let identity = Identity::from_settings(&settings)?;
     let config = protocol_config(&settings, identity.me)?;
     ensure!(!settings.cluster.is_empty(), "RAFT_CLUSTER: empty; give the cluster a name");
     let directory = settings.directory.clone().map(PathBuf::from);
     let directory = directory.unwrap_or_else(|| format!("raft-data-{}", identity.me.0).into());
-    let founders = match identity.is_founder() {
-        true => identity.founders.initial_configuration(),
+    let initial_members = match identity.is_initial_member() {
+        true => identity.initial_members.initial_configuration(),
         false => Configuration::default(),
     };
     let owner = Owner {
         cluster: settings.cluster.clone(),
         node: identity.me,
-        founders: founders.members.keys().copied().collect::<BTreeSet<_>>(),
+        initial_members: initial_members.members.keys().copied().collect::<BTreeSet<_>>(),
     };
     let (storage, records) = Storage::open(&directory, &owner)
         .with_context(|| format!("RAFT_DIRECTORY={}", directory.display()))?;
     let random = StdRng::seed_from_u64(chassis::seed());
-    let protocol = Raft::new(config, founders.clone(), records, random);
+    let protocol = Raft::new(config, initial_members.clone(), records, random);
     let (inbox, receiver) = Inbox::new();
-    // The course's `suspend` needs no setting on loopback, whose clients can remove members anyway.
+    // The legacy client's `suspend` (see `docs/origin.md`) needs no setting on loopback, whose
+    // clients can remove members anyway.
     let faults_on = match chassis.environment.get("ENSEMBLE_FAULTS") {
         Some(_) => chassis.common.faults == Switch::On,
         None => chassis.address.ip().is_loopback(),
@@ -191,8 +194,8 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     tokio::spawn(service.clone().transfer_leadership_on_shutdown());
     tokio::spawn(service.clone().track_readiness());
     tokio::spawn(service.clone().record_identities());
-    if !identity.is_founder() {
-        let seeds = identity.founders.0.into_values().collect();
+    if !identity.is_initial_member() {
+        let seeds = identity.initial_members.0.into_values().collect();
         tokio::spawn(service.clone().join(seeds, settings.learner == Switch::On));
     }
     let driver = drive(identity.me, protocol, service.clone(), receiver, chassis.faults.clone());
@@ -203,9 +206,9 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         }
     };
     let peers = |name: &str| parse_id(name).ok();
-    let seen = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &[]);
+    let view_observer = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &[]);
     let outcome = chassis
-        .serve_protocol(&identity.me.0.to_string(), services, inbox, peers, seen, driver)
+        .serve_protocol(&identity.me.0.to_string(), services, inbox, peers, view_observer, driver)
         .await;
     service.close().await;
     outcome

@@ -1,13 +1,14 @@
 //! The gRPC services of a node, and the execution of the protocol's effects.
 
 mod cluster;
-mod course;
+mod compat;
+mod error;
 pub(crate) mod metrics;
 mod peer;
-mod peers;
-mod refusal;
+mod raft;
 mod spans;
 mod store;
+mod transport;
 mod watch;
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,20 +17,21 @@ use std::time::Duration;
 use chassis::{Chassis, EffectHandler, Events, Faults, Inbox, PendingRequests, Services, Shutdown};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterServiceServer;
+use proto::ensemble::raft::v1::peer_service_server::PeerServiceServer;
 use proto::ensemble::raft::v1::raft_service_server::RaftServiceServer;
 use proto::ensemble::raft::v1::store_service_server::StoreServiceServer;
 use protocol::{NodeId, RequestId};
-use raft_protocol::store::Answer;
+use raft_protocol::store::StoreResponse;
 use raft_protocol::{
-    Change, Configuration, Index, Message, Notification, Occurrence, Raft, Record, Refusal,
-    Request, Route, View,
+    ConfChange, Configuration, Error, Index, Message, Notification, Raft, Record, Request, Route,
+    ServerEvent, View,
 };
 use tokio::sync::{oneshot, watch as signal};
 use tonic::Status;
 
 use self::metrics::Metrics;
-use self::peers::Peers;
 use self::spans::CommandSpans;
+use self::transport::PeerTransport;
 use self::watch::Watchers;
 use crate::client;
 use crate::storage::{Owner, Storage};
@@ -43,7 +45,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping leader waits for another node to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a restarted member waits for a leader before it asks to be added again.
+/// How long a restarted member waits for a leader before it requests to be added again.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Node {
@@ -55,8 +57,8 @@ pub(crate) struct Node {
     pub(crate) faults: Option<Faults>,
 }
 
-/// The answer of the store and its applied index; `None` for a request that is not for the store.
-type Outcome = Option<(Answer, Index)>;
+/// The response of the store and its applied index; `None` for a request that is not for the store.
+type Outcome = Option<(StoreResponse, Index)>;
 
 /// All services of one node. Clones share their state.
 #[derive(Clone)]
@@ -65,13 +67,13 @@ pub(crate) struct Service(Arc<Shared>);
 struct Shared {
     node: Node,
     inbox: Inbox<Raft>,
-    peers: Peers,
+    transport: PeerTransport,
     watchers: Watchers,
     events: Events,
     shutdown: Shutdown,
     metrics: Metrics,
     command_spans: CommandSpans,
-    callers: PendingRequests<Raft, Result<Outcome, Refusal>>,
+    pending_requests: PendingRequests<Raft, Result<Outcome, Error>>,
     /// Whether a leader is known.
     has_leader: signal::Sender<bool>,
     /// Whether the store service is ready: see `track_readiness`.
@@ -93,13 +95,13 @@ impl Service {
         inbox: Inbox<Raft>,
         node: Node,
     ) -> (Self, oneshot::Receiver<anyhow::Error>) {
-        let (peers, rejected) = Peers::new(chassis, &node, inbox.clone());
+        let (transport, rejected) = PeerTransport::new(chassis, &node, inbox.clone());
         let shared = Shared {
             metrics: Metrics::new(&chassis.telemetry.meter()),
             command_spans: CommandSpans::new(&chassis.telemetry),
-            peers,
+            transport,
             node,
-            callers: PendingRequests::new(inbox.clone(), Request::Forget),
+            pending_requests: PendingRequests::new(inbox.clone(), Request::Cancel),
             inbox,
             watchers: Watchers::default(),
             events: chassis.events.clone(),
@@ -114,24 +116,26 @@ impl Service {
 
     /// Registers the services. All but the store are always ready.
     pub(crate) fn services(&self, services: Services) -> Services {
+        let peer = PeerServiceServer::new(self.clone());
         let raft = RaftServiceServer::new(self.clone());
         let store = StoreServiceServer::new(self.clone());
         let cluster = ClusterServiceServer::new(self.clone());
         services
-            .with(raft.max_decoding_message_size(PEER_MESSAGE_LIMIT))
+            .with(peer.max_decoding_message_size(PEER_MESSAGE_LIMIT))
+            .with(raft.max_decoding_message_size(CLIENT_MESSAGE_LIMIT))
             .with_ready(
                 store.max_decoding_message_size(CLIENT_MESSAGE_LIMIT),
                 self.0.is_ready.subscribe(),
             )
             .with(cluster)
-            .with(course::server(self.clone()))
+            .with(compat::server(self.clone()))
     }
 
     /// Keeps the store ready while a leader is known and most voters accept this node. A leader may
-    /// send heartbeats to a node whose answers it rejects.
+    /// send heartbeats to a node whose responses it rejects.
     pub(crate) async fn track_readiness(self) {
         let mut has_leader = self.0.has_leader.subscribe();
-        let mut is_rejected = self.0.peers.is_rejected();
+        let mut is_rejected = self.0.transport.is_rejected();
         loop {
             let now = *has_leader.borrow_and_update() & !*is_rejected.borrow_and_update();
             self.0.is_ready.send_if_modified(|is_ready| std::mem::replace(is_ready, now) != now);
@@ -149,17 +153,17 @@ impl Service {
         request: impl FnOnce(RequestId) -> Request,
     ) -> Result<Outcome, Status> {
         self.check_membership()?;
-        match tokio::time::timeout(REQUEST_TIMEOUT, self.0.callers.ask(request)).await {
-            Ok(Some(outcome)) => outcome.map_err(|refusal| self.refusal_status(refusal, route)),
+        match tokio::time::timeout(REQUEST_TIMEOUT, self.0.pending_requests.ask(request)).await {
+            Ok(Some(outcome)) => outcome.map_err(|error| self.error_status(error, route)),
             Ok(None) => Err(shutting_down()),
             Err(_) => Err(Status::deadline_exceeded(
-                "no answer in time; the request may have been executed",
+                "no response in time; the request may have been executed",
             )),
         }
     }
 
-    async fn change_cluster(&self, change: Change, route: Route) -> Result<(), Status> {
-        self.submit(route, |request_id| Request::Administer(request_id, change, route))
+    async fn change_cluster(&self, change: ConfChange, route: Route) -> Result<(), Status> {
+        self.submit(route, |request_id| Request::ConfChange(request_id, change, route))
             .await
             .map(drop)
     }
@@ -172,9 +176,9 @@ impl Service {
     /// election timeout.
     pub(crate) async fn transfer_leadership_on_shutdown(self) {
         self.0.shutdown.clone().requested().await;
-        let leads = self.view().await.is_ok_and(|view| view.leader == Some(view.id));
-        if leads {
-            let transfer = self.change_cluster(Change::Transfer(None), Route::Here);
+        let is_leader = self.view().await.is_ok_and(|view| view.leader == Some(view.id));
+        if is_leader {
+            let transfer = self.change_cluster(ConfChange::Transfer(None), Route::Redirect);
             match tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await {
                 Ok(Ok(())) => (),
                 Ok(Err(status)) => {
@@ -186,11 +190,11 @@ impl Service {
         self.0.leadership_transferred.send_replace(true);
     }
 
-    /// Asks the cluster to add this node, until it is a member.
+    /// Sends the cluster requests to add this node, until it is a member.
     pub(crate) async fn join(self, seeds: Vec<String>, learner: bool) {
         let (id, address) = (self.0.node.id, self.0.node.address.clone());
         let options = client::Options { deadline: JOIN_TIMEOUT, ..<_>::default() };
-        let client = match client::Client::new(self.0.peers.connector(), seeds, options) {
+        let client = match client::Client::new(self.0.transport.connector(), seeds, options) {
             Ok(client) => client,
             Err(error) => return tracing::error!(%error, "cannot reach the cluster to join it"),
         };
@@ -240,7 +244,7 @@ impl Service {
     async fn record_identities_of(&self, configuration: &Configuration) -> anyhow::Result<()> {
         let members = configuration.members.keys().copied().collect();
         self.0.node.storage.retain_peers(&members).await?;
-        for (id, identity) in self.0.peers.identities() {
+        for (id, identity) in self.0.transport.identities() {
             if members.contains(&id) {
                 self.0.node.storage.record_peer(id, identity).await?;
             }
@@ -255,24 +259,30 @@ impl Service {
         }
     }
 
-    fn report(&self, occurrence: Occurrence) {
-        let (has_leader, text) = match occurrence {
-            Occurrence::Stood(term) => (Some(false), format!("is a candidate in term {}", term.0)),
-            Occurrence::Won(term) => (Some(true), format!("became leader in term {}", term.0)),
-            Occurrence::SteppedDown(term) => {
+    fn report(&self, event: ServerEvent) {
+        let (has_leader, text) = match event {
+            ServerEvent::BecameCandidate(term) => {
+                (Some(false), format!("is a candidate in term {}", term.0))
+            }
+            ServerEvent::BecameLeader(term) => {
+                (Some(true), format!("became leader in term {}", term.0))
+            }
+            ServerEvent::SteppedDown(term) => {
                 (Some(false), format!("stepped down in term {}", term.0))
             }
-            Occurrence::Followed(leader, term) => {
+            ServerEvent::BecameFollower(leader, term) => {
                 (Some(true), format!("follows {} in term {}", leader.0, term.0))
             }
-            Occurrence::Bereft(term) => (Some(false), format!("has no leader in term {}", term.0)),
-            Occurrence::Compacted(index) => (None, format!("snapshot up to {index}")),
-            Occurrence::Installed(index) => {
+            ServerEvent::LostLeader(term) => {
+                (Some(false), format!("has no leader in term {}", term.0))
+            }
+            ServerEvent::SnapshotTaken(index) => (None, format!("snapshot up to {index}")),
+            ServerEvent::SnapshotInstalled(index) => {
                 self.0.watchers.disconnect_all();
                 (None, format!("snapshot up to {index} received"))
             }
-            // It may come from replaying old entries. A removed node soon reports `Bereft`.
-            Occurrence::Removed => (None, "removed from the cluster".to_owned()),
+            // It may come from replaying old entries. A removed node soon reports `LostLeader`.
+            ServerEvent::Removed => (None, "removed from the cluster".to_owned()),
         };
         if let Some(has_leader) = has_leader {
             self.0.has_leader.send_replace(has_leader);
@@ -284,25 +294,29 @@ impl Service {
 impl EffectHandler<Raft> for Service {
     fn notify(&mut self, notification: Notification) {
         match notification {
-            Notification::Answered(request_id, answer, index) => {
-                self.0.callers.settle(request_id, Ok(Some((answer, index))));
+            Notification::Response(request_id, response, index) => {
+                self.0.pending_requests.settle(request_id, Ok(Some((response, index))));
             }
-            Notification::Refused(request_id, refusal) => {
-                self.0.metrics.count_refusal(&refusal);
-                self.0.callers.settle(request_id, Err(refusal));
+            Notification::Failed(request_id, error) => {
+                self.0.metrics.count_error(&error);
+                self.0.pending_requests.settle(request_id, Err(error));
             }
-            Notification::Done(request_id) => self.0.callers.settle(request_id, Ok(None)),
-            Notification::Logged(index, trace) => self.0.command_spans.logged(index, trace),
-            Notification::Committed(index) => self.0.command_spans.committed(index),
+            Notification::Done(request_id) => self.0.pending_requests.settle(request_id, Ok(None)),
+            Notification::CommandAppended(index, trace) => {
+                self.0.command_spans.logged(index, trace)
+            }
+            Notification::CommandCommitted(index) => self.0.command_spans.committed(index),
             Notification::History(request_id, history, applied) => {
                 self.0.watchers.send_history(request_id, history, applied);
             }
-            Notification::Changed(events) => self.0.watchers.send_events(&events),
-            Notification::Configured(configuration) => self.0.peers.update_members(configuration),
-            Notification::Settled(configuration) => {
+            Notification::KeysChanged(events) => self.0.watchers.send_events(&events),
+            Notification::ConfigurationChanged(configuration) => {
+                self.0.transport.update_members(configuration)
+            }
+            Notification::ConfigurationCommitted(configuration) => {
                 self.0.committed.send_modify(|committed| committed.push(configuration));
             }
-            Notification::Occurred(occurrence) => self.report(occurrence),
+            Notification::Event(event) => self.report(event),
         }
     }
 
@@ -317,14 +331,14 @@ impl EffectHandler<Raft> for Service {
 
     fn send(&mut self, to: NodeId, message: Message) {
         self.0.command_spans.sent(to, &message);
-        if !self.0.peers.send(to, &message) {
+        if !self.0.transport.send(to, &message) {
             self.0.metrics.count_lost_message(to);
         }
     }
 }
 
 fn shutting_down() -> Status {
-    Status::unavailable("this node is stopping; ask another")
+    Status::unavailable("this node is stopping; try another")
 }
 
 fn unexpected_response() -> Status {
@@ -334,6 +348,6 @@ fn unexpected_response() -> Status {
 fn route(route: pb::Route) -> Route {
     match route {
         pb::Route::Unspecified | pb::Route::Forward => Route::Forward,
-        pb::Route::Here => Route::Here,
+        pb::Route::Redirect => Route::Redirect,
     }
 }

@@ -4,7 +4,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `LOCK` | locked while a process uses the directory |
-//! | `meta` | the owner: cluster, node, a random identity, founders, the identities of peers |
+//! | `meta` | the owner: cluster, node, a random identity, initial members, the identities of peers |
 //! | `log-…` | a segment of the log: frames of records, each made durable with one sync |
 //! | `snapshot-…` | the store and the members after some entry |
 //! | `….new` | an unfinished file, which is removed at the next start |
@@ -44,9 +44,10 @@ use self::replay::{LogState, ReplayedLog};
 use self::segment::Segment;
 use self::writer::{Job, Progress, SharedWriter, Writer, run};
 
-/// The most jobs that wait for the writer thread.
+/// The maximum number of jobs that wait for the writer thread.
 const JOBS_LIMIT: usize = 64;
-/// The most records, and entries in a record, that are written without the writer thread.
+/// The maximum number of records, and of entries in a record, that are written without the writer
+/// thread.
 const SMALL_BATCH: usize = 4;
 /// How often other tasks run before a blocking write, so that queued messages leave first: each one
 /// passes through a link, a stream and a connection.
@@ -59,8 +60,8 @@ pub struct Owner {
     pub cluster: String,
     /// The node.
     pub node: NodeId,
-    /// The founding members of the cluster. Empty for a node that joined later.
-    pub founders: BTreeSet<NodeId>,
+    /// The initial members of the cluster. Empty for a node that joined later.
+    pub initial_members: BTreeSet<NodeId>,
 }
 
 /// The data directory of one node. Only one process can use it at a time.
@@ -80,7 +81,7 @@ impl Debug for Storage {
 
 impl Storage {
     /// Opens or creates the directory, and returns its durable state in order: a snapshot, the
-    /// ballot, and the entries after the snapshot.
+    /// hard state, and the entries after the snapshot.
     ///
     /// # Errors
     ///
@@ -89,7 +90,7 @@ impl Storage {
     pub fn open(directory: &Path, owner: &Owner) -> anyhow::Result<(Self, Vec<Record>)> {
         let directory = Arc::new(Directory::open(directory)?);
         let failed = |error| directory.io_error("open", &error);
-        directory.clear_unfinished().map_err(failed)?;
+        directory.clear_unfinished(is_data_file).map_err(failed)?;
         let meta = match Meta::read(&directory)? {
             Some(meta) => meta,
             None => initialize(&directory, owner)?,
@@ -107,14 +108,14 @@ impl Storage {
         let records = recovered_records(&directory, origin, &mut replayed)?;
         remove_obsolete_files(&directory, &mut replayed)?;
 
-        let snapshot = replayed.state.snapshot.0;
+        let snapshot = replayed.state.snapshot.index;
         let (progress_sender, progress) = watch::channel(Progress { snapshot, failure: None });
         let (jobs, job_receiver) = mpsc::channel(JOBS_LIMIT);
         let writer = Writer::new(directory.clone(), replayed, progress_sender, jobs.downgrade());
         let thread = thread::Builder::new().name("raft-storage".into());
         let writer = Arc::new(std::sync::Mutex::new(Some(writer)));
         let shared = writer.clone();
-        thread.spawn(move || run(&shared, job_receiver)).context("begin the thread that writes")?;
+        thread.spawn(move || run(&shared, job_receiver)).context("start the writer thread")?;
         let identity = meta.identity;
         let storage = Self { identity, meta: Mutex::new(meta), jobs, writer, progress };
         Ok((storage, records))
@@ -153,8 +154,9 @@ impl Storage {
     /// The storage fails or is closed before that.
     pub async fn snapshot_written(&self, index: Index) -> anyhow::Result<()> {
         let mut progress = self.progress.clone();
-        let there = |progress: &Progress| index <= progress.snapshot || progress.failure.is_some();
-        let reached = progress.wait_for(there).await.map_err(|_| writer_stopped())?;
+        let is_settled =
+            |progress: &Progress| index <= progress.snapshot || progress.failure.is_some();
+        let reached = progress.wait_for(is_settled).await.map_err(|_| writer_stopped())?;
         match &reached.failure {
             Some(failure) if reached.snapshot < index => Err(anyhow!("{failure}")),
             _ => Ok(()),
@@ -215,12 +217,17 @@ impl Storage {
 /// Whether writing these records directly is faster than waking the writer thread and waiting for
 /// it.
 fn is_small(records: &[Record]) -> bool {
-    let few = |record: &Record| match record {
-        Record::Ballot(..) => true,
+    let is_small_record = |record: &Record| match record {
+        Record::HardState(..) => true,
         Record::Append(entries) => entries.len() <= SMALL_BATCH,
         Record::Compact(_) | Record::Install(_) => false,
     };
-    records.len() <= SMALL_BATCH && records.iter().all(few)
+    records.len() <= SMALL_BATCH && records.iter().all(is_small_record)
+}
+
+/// Whether the storage creates files with this name.
+fn is_data_file(name: &str) -> bool {
+    name == meta::NAME || segment::sequence(name).is_some() || snapshot::is_snapshot(name)
 }
 
 fn writer_stopped() -> anyhow::Error {
@@ -229,7 +236,7 @@ fn writer_stopped() -> anyhow::Error {
 
 /// Initializes a directory with an empty log, and writes `meta` last.
 fn initialize(directory: &Directory, owner: &Owner) -> anyhow::Result<Meta> {
-    let failed = |error| directory.io_error("make the log", &error);
+    let failed = |error| directory.io_error("create the log", &error);
     let names = directory.names().map_err(failed)?;
     for name in names {
         let sequence = segment::sequence(&name);
@@ -245,7 +252,7 @@ fn initialize(directory: &Directory, owner: &Owner) -> anyhow::Result<Meta> {
             directory.remove(&name).map_err(failed)?;
         }
     }
-    let meta = Meta::of(owner);
+    let meta = Meta::new(owner);
     let origin = Origin { node: owner.node.0, identity: meta.identity };
     let mut frame = vec![0; frame::FRAME_HEADER];
     frame.extend_from_slice(&replay::encode_last(<_>::default()));
@@ -261,14 +268,14 @@ fn recovered_records(
     origin: Origin,
     replayed: &mut ReplayedLog,
 ) -> anyhow::Result<Vec<Record>> {
-    let LogState { ballot, snapshot, entries, .. } = &mut replayed.state;
+    let LogState { hard_state, snapshot, entries, .. } = &mut replayed.state;
     let mut records = Vec::new();
-    if snapshot.0 > Index(0) {
+    if snapshot.index > Index(0) {
         let snapshot = snapshot::read(directory, origin, *snapshot)?;
         records.push(Record::Install(Arc::new(snapshot)));
     }
-    if let Some((term, vote)) = *ballot {
-        records.push(Record::Ballot(term, vote));
+    if let Some((term, vote)) = *hard_state {
+        records.push(Record::HardState(term, vote));
     }
     if !entries.is_empty() {
         records.push(Record::Append(entries.iter().cloned().collect()));
@@ -281,7 +288,8 @@ fn recovered_records(
 fn remove_obsolete_files(directory: &Directory, replayed: &mut ReplayedLog) -> anyhow::Result<()> {
     let failed = |error| directory.io_error("remove an old file", &error);
     let LogState { snapshot, segments, .. } = &mut replayed.state;
-    while let Some(segment) = segments.pop_front_if(|segment| segment.last_index <= snapshot.0) {
+    while let Some(segment) = segments.pop_front_if(|segment| segment.last_index <= snapshot.index)
+    {
         directory.remove(&segment::name(segment.sequence)).map_err(failed)?;
     }
     let kept = snapshot::name(*snapshot);

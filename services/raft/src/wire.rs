@@ -5,7 +5,7 @@
 //! content is plausible.
 
 pub(crate) mod entry;
-pub(crate) mod refusal;
+pub(crate) mod error;
 pub(crate) mod state;
 #[cfg(test)]
 mod tests;
@@ -14,56 +14,52 @@ use chassis::server::status::{Parsed, wrong};
 use pb::outcome::Outcome;
 use proto::ensemble::raft::v1 as pb;
 use protocol::{NodeId, RequestId};
-use raft_protocol::{Change, Index, Message, Mismatch, Refusal, Standing, Term};
+use raft_protocol::{
+    AppendEntries, AppendEntriesResponse, ConfChange, EntryId, Error, Index, InstallSnapshot,
+    InstallSnapshotResponse, MemberRole, Message, Mismatch, RequestVote, RequestVoteResponse, Term,
+};
 
 pub(crate) use self::entry::{ENTRIES_LIMIT, decode_entries, encode_entries, encode_for_disk};
 use self::entry::{address, decode_command, encode_command, index, term};
-pub(crate) use self::refusal::{decode_refusal, encode_refusal};
-pub(crate) use self::state::{decode_answer, decode_piece, encode_answer, encode_piece};
+pub(crate) use self::error::{decode_error, encode_error};
+pub(crate) use self::state::{decode_chunk, decode_response, encode_chunk, encode_response};
 
 pub(crate) fn encode(message: &Message, me: NodeId) -> pb::LinkRequest {
     use pb::link_request::Message as Wire;
     let message = match message {
-        Message::RequestVote { term, last, pre, transfer } => {
+        Message::RequestVote(RequestVote { term, last_log, pre_vote, transfer }) => {
             Wire::RequestVote(pb::RequestVoteRequest {
                 term: term.0,
                 candidate_id: me.0,
-                last_log_index: last.0.0,
-                last_log_term: last.1.0,
-                pre_vote: *pre,
+                last_log_index: last_log.index.0,
+                last_log_term: last_log.term.0,
+                pre_vote: *pre_vote,
                 transfer: *transfer,
             })
         }
-        Message::Vote { term, granted, pre } => {
-            Wire::Vote(pb::RequestVoteResponse { term: term.0, result: *granted, pre_vote: *pre })
-        }
-        Message::AppendEntries { term, previous, entries, commit, round } => {
-            Wire::AppendEntries(pb::AppendEntriesRequest {
+        Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }) => {
+            Wire::RequestVoteResponse(pb::RequestVoteResponse {
                 term: term.0,
-                leader_id: me.0,
-                previous_log_index: previous.0.0,
-                previous_log_term: previous.1.0,
-                entries: encode_entries(entries),
-                leader_commit: commit.0,
-                round: *round,
+                vote_granted: *vote_granted,
+                pre_vote: *pre_vote,
             })
         }
-        Message::Appended { term, round, outcome } => {
-            Wire::Appended(encode_appended(*term, *round, outcome))
+        Message::AppendEntries(request) => Wire::AppendEntries(encode_append_entries(request, me)),
+        Message::AppendEntriesResponse(AppendEntriesResponse { term, round, outcome }) => {
+            Wire::AppendEntriesResponse(encode_append_entries_response(*term, *round, outcome))
         }
-        Message::InstallSnapshot { term, last, number, piece, done } => {
-            Wire::InstallSnapshot(pb::InstallSnapshot {
-                term: term.0,
-                last_index: last.0.0,
-                last_term: last.1.0,
-                number: *number,
-                piece: Some(encode_piece(piece)),
-                done: *done,
-            })
+        Message::InstallSnapshot(request) => {
+            Wire::InstallSnapshot(encode_install_snapshot(request))
         }
-        Message::Installing { term, last, wanted } => {
-            Wire::Installing(pb::Installing { term: term.0, last_index: last.0, wanted: *wanted })
-        }
+        Message::InstallSnapshotResponse(InstallSnapshotResponse {
+            term,
+            last_included_index,
+            next_chunk,
+        }) => Wire::InstallSnapshotResponse(pb::InstallSnapshotResponse {
+            term: term.0,
+            last_index: last_included_index.0,
+            next_chunk: *next_chunk,
+        }),
         Message::TimeoutNow { term } => Wire::TimeoutNow(pb::TimeoutNow { term: term.0 }),
         Message::Propose(term, request_id, command) => Wire::Propose(pb::Propose {
             term: term.0,
@@ -73,21 +69,21 @@ pub(crate) fn encode(message: &Message, me: NodeId) -> pb::LinkRequest {
         Message::ReadIndex(request_id) => {
             Wire::ReadIndex(pb::ReadIndex { request_id: request_id.0 })
         }
-        Message::Administer(request_id, change) => Wire::Administer(pb::Administer {
+        Message::ConfChange(request_id, change) => Wire::ConfChange(pb::ConfChangeRequest {
             request_id: request_id.0,
             change: Some(encode_change(change)),
         }),
-        Message::Proposed(request_id, outcome) => {
-            let outcome = outcome.as_ref().map(encode_answer);
-            Wire::Proposed(encode_outcome(*request_id, outcome.map(Outcome::Answer)))
+        Message::ProposeResponse(request_id, outcome) => {
+            let outcome = outcome.as_ref().map(encode_response);
+            Wire::ProposeResponse(encode_outcome(*request_id, outcome.map(Outcome::Response)))
         }
-        Message::Readable(request_id, outcome) => {
+        Message::ReadIndexResponse(request_id, outcome) => {
             let outcome = outcome.as_ref().map(|index| Outcome::Index(index.0));
-            Wire::Readable(encode_outcome(*request_id, outcome))
+            Wire::ReadIndexResponse(encode_outcome(*request_id, outcome))
         }
-        Message::Administered(request_id, outcome) => {
-            let outcome = outcome.as_ref().map(|()| Outcome::Done(pb::Nothing {}));
-            Wire::Administered(encode_outcome(*request_id, outcome))
+        Message::ConfChangeResponse(request_id, outcome) => {
+            let outcome = outcome.as_ref().map(|()| Outcome::Done(pb::Empty {}));
+            Wire::ConfChangeResponse(encode_outcome(*request_id, outcome))
         }
     };
     pb::LinkRequest { message: Some(message) }
@@ -100,202 +96,246 @@ pub(crate) fn decode(message: pb::LinkRequest, from: NodeId) -> Parsed<Message> 
             check_sender("candidate_id", from, request.candidate_id)?;
             decode_request_vote(&request)
         }
-        Wire::Vote(vote) => {
+        Wire::RequestVoteResponse(vote) => {
             let term = term("term", vote.term)?;
-            Ok(Message::Vote { term, granted: vote.result, pre: vote.pre_vote })
+            Ok(Message::RequestVoteResponse(RequestVoteResponse {
+                term,
+                vote_granted: vote.vote_granted,
+                pre_vote: vote.pre_vote,
+            }))
         }
         Wire::AppendEntries(append) => {
             check_sender("leader_id", from, append.leader_id)?;
-            decode_append(append)
+            decode_append_entries(append)
         }
-        Wire::Appended(appended) => decode_appended(&appended),
-        Wire::InstallSnapshot(install) => decode_install(install),
-        Wire::Installing(installing) => Ok(Message::Installing {
-            term: term("term", installing.term)?,
-            last: index("last_index", installing.last_index)?,
-            wanted: installing.wanted,
-        }),
+        Wire::AppendEntriesResponse(response) => decode_append_entries_response(&response),
+        Wire::InstallSnapshot(install) => decode_install_snapshot(install),
+        Wire::InstallSnapshotResponse(response) => {
+            Ok(Message::InstallSnapshotResponse(InstallSnapshotResponse {
+                term: term("term", response.term)?,
+                last_included_index: index("last_index", response.last_index)?,
+                next_chunk: response.next_chunk,
+            }))
+        }
         Wire::TimeoutNow(now) => Ok(Message::TimeoutNow { term: term("term", now.term)? }),
         Wire::Propose(propose) => {
             let command = propose.command.ok_or_else(|| wrong("command", "missing"))?;
             let term = term("term", propose.term)?;
             Ok(Message::Propose(term, RequestId(propose.request_id), decode_command(command)?))
         }
-        Wire::Proposed(outcome) => decode_outcome(Message::Proposed, outcome, |outcome| {
-            let Outcome::Answer(answer) = outcome else { return None };
-            Some(decode_answer(answer))
-        }),
-        Wire::ReadIndex(read) => Ok(Message::ReadIndex(RequestId(read.request_id))),
-        Wire::Readable(outcome) => decode_outcome(Message::Readable, outcome, |outcome| {
-            let Outcome::Index(number) = outcome else { return None };
-            Some(index("index", number))
-        }),
-        Wire::Administer(administer) => {
-            let change = administer.change.ok_or_else(|| wrong("change", "missing"))?;
-            Ok(Message::Administer(RequestId(administer.request_id), decode_change(change)?))
+        Wire::ProposeResponse(outcome) => {
+            decode_outcome(Message::ProposeResponse, outcome, |outcome| {
+                let Outcome::Response(response) = outcome else { return None };
+                Some(decode_response(response))
+            })
         }
-        Wire::Administered(outcome) => decode_outcome(Message::Administered, outcome, |outcome| {
-            matches!(outcome, Outcome::Done(pb::Nothing {})).then_some(Ok(()))
-        }),
+        Wire::ReadIndex(read) => Ok(Message::ReadIndex(RequestId(read.request_id))),
+        Wire::ReadIndexResponse(outcome) => {
+            decode_outcome(Message::ReadIndexResponse, outcome, |outcome| {
+                let Outcome::Index(number) = outcome else { return None };
+                Some(index("index", number))
+            })
+        }
+        Wire::ConfChange(request) => {
+            let change = request.change.ok_or_else(|| wrong("change", "missing"))?;
+            Ok(Message::ConfChange(RequestId(request.request_id), decode_change(change)?))
+        }
+        Wire::ConfChangeResponse(outcome) => {
+            decode_outcome(Message::ConfChangeResponse, outcome, |outcome| {
+                matches!(outcome, Outcome::Done(pb::Empty {})).then_some(Ok(()))
+            })
+        }
     }
 }
 
 /// Returns an error if a message names another sender.
-fn check_sender(field: &str, from: NodeId, says: u64) -> Parsed<()> {
-    if NodeId(says) == from {
+fn check_sender(field: &str, from: NodeId, claimed: u64) -> Parsed<()> {
+    if NodeId(claimed) == from {
         return Ok(());
     }
-    Err(wrong(field, format!("{says}, but the caller is {}", from.0)))
+    Err(wrong(field, format!("{claimed}, but the caller is {}", from.0)))
 }
 
 fn decode_request_vote(request: &pb::RequestVoteRequest) -> Parsed<Message> {
-    let of = term("term", request.term)?;
+    let sender_term = term("term", request.term)?;
     let last = term("last_log_term", request.last_log_term)?;
-    if of < last {
-        return Err(wrong("last_log_term", format!("{last:?} is after {of:?}")));
+    if sender_term < last {
+        return Err(wrong("last_log_term", format!("{last:?} is after {sender_term:?}")));
     }
-    Ok(Message::RequestVote {
-        term: of,
-        last: (index("last_log_index", request.last_log_index)?, last),
-        pre: request.pre_vote,
+    Ok(Message::RequestVote(RequestVote {
+        term: sender_term,
+        last_log: EntryId { index: index("last_log_index", request.last_log_index)?, term: last },
+        pre_vote: request.pre_vote,
         transfer: request.transfer,
-    })
+    }))
 }
 
-fn decode_append(append: pb::AppendEntriesRequest) -> Parsed<Message> {
-    let of = term("term", append.term)?;
-    let previous = (
-        index("previous_log_index", append.previous_log_index)?,
-        term("previous_log_term", append.previous_log_term)?,
-    );
+fn encode_append_entries(request: &AppendEntries, me: NodeId) -> pb::AppendEntriesRequest {
+    pb::AppendEntriesRequest {
+        term: request.term.0,
+        leader_id: me.0,
+        prev_log_index: request.prev_log.index.0,
+        prev_log_term: request.prev_log.term.0,
+        entries: encode_entries(&request.entries),
+        leader_commit: request.leader_commit.0,
+        round: request.round,
+    }
+}
+
+fn decode_append_entries(append: pb::AppendEntriesRequest) -> Parsed<Message> {
+    let sender_term = term("term", append.term)?;
+    let prev_log = EntryId {
+        index: index("prev_log_index", append.prev_log_index)?,
+        term: term("prev_log_term", append.prev_log_term)?,
+    };
     let entries = decode_entries(append.entries)?;
     if let Some(first) = entries.first() {
-        if first.index != previous.0.next() {
-            let reason = format!("{} after {}", first.index, previous.0);
+        if first.index != prev_log.index.next() {
+            let reason = format!("{} after {}", first.index, prev_log.index);
             return Err(wrong("entries[0].index", reason));
         }
-        if first.term < previous.1 {
-            let reason = format!("{:?} after {:?}", first.term, previous.1);
+        if first.term < prev_log.term {
+            let reason = format!("{:?} after {:?}", first.term, prev_log.term);
             return Err(wrong("entries[0].term", reason));
         }
     }
-    let newest = entries.last().map_or(previous.1, |last| last.term);
-    if of < newest {
-        return Err(wrong("term", format!("{of:?} has entries of {newest:?}")));
+    let newest = entries.last().map_or(prev_log.term, |last| last.term);
+    if sender_term < newest {
+        return Err(wrong("term", format!("{sender_term:?} has entries of {newest:?}")));
     }
-    Ok(Message::AppendEntries {
-        term: of,
-        previous,
+    Ok(Message::AppendEntries(AppendEntries {
+        term: sender_term,
+        prev_log,
         entries,
-        commit: index("leader_commit", append.leader_commit)?,
+        leader_commit: index("leader_commit", append.leader_commit)?,
         round: append.round,
-    })
+    }))
 }
 
-fn encode_appended(
+fn encode_append_entries_response(
     term: Term,
     round: u64,
     outcome: &Result<Index, Mismatch>,
 ) -> pb::AppendEntriesResponse {
-    let answer = pb::AppendEntriesResponse { term: term.0, round, ..<_>::default() };
+    let response = pb::AppendEntriesResponse { term: term.0, round, ..<_>::default() };
     match outcome {
         Ok(matched) => {
-            pb::AppendEntriesResponse { success: true, match_index: matched.0, ..answer }
+            pb::AppendEntriesResponse { success: true, match_index: matched.0, ..response }
         }
         Err(mismatch) => pb::AppendEntriesResponse {
-            previous_log_index: mismatch.previous.0,
-            conflict_term: mismatch.term.map(|term| term.0),
-            conflict_index: mismatch.first.0,
-            ..answer
+            prev_log_index: mismatch.prev_log_index.0,
+            conflict_term: mismatch.conflict_term.map(|term| term.0),
+            conflict_index: mismatch.conflict_index.0,
+            ..response
         },
     }
 }
 
-fn decode_appended(appended: &pb::AppendEntriesResponse) -> Parsed<Message> {
-    let outcome = if appended.success {
-        Ok(index("match_index", appended.match_index)?)
+fn decode_append_entries_response(response: &pb::AppendEntriesResponse) -> Parsed<Message> {
+    let outcome = if response.success {
+        Ok(index("match_index", response.match_index)?)
     } else {
-        let conflict = appended.conflict_term.map(|number| term("conflict_term", number));
+        let conflict = response.conflict_term.map(|number| term("conflict_term", number));
         Err(Mismatch {
-            previous: index("previous_log_index", appended.previous_log_index)?,
-            term: conflict.transpose()?,
-            first: index("conflict_index", appended.conflict_index)?,
+            prev_log_index: index("prev_log_index", response.prev_log_index)?,
+            conflict_term: conflict.transpose()?,
+            conflict_index: index("conflict_index", response.conflict_index)?,
         })
     };
-    let term = term("term", appended.term)?;
-    Ok(Message::Appended { term, round: appended.round, outcome })
+    let term = term("term", response.term)?;
+    Ok(Message::AppendEntriesResponse(AppendEntriesResponse {
+        term,
+        round: response.round,
+        outcome,
+    }))
 }
 
-fn decode_install(install: pb::InstallSnapshot) -> Parsed<Message> {
-    let of = term("term", install.term)?;
-    let last = (index("last_index", install.last_index)?, term("last_term", install.last_term)?);
-    if last.0 == Index(0) {
+fn encode_install_snapshot(request: &InstallSnapshot) -> pb::InstallSnapshot {
+    pb::InstallSnapshot {
+        term: request.term.0,
+        last_index: request.last_included.index.0,
+        last_term: request.last_included.term.0,
+        chunk_index: request.chunk_index,
+        chunk: Some(encode_chunk(&request.chunk)),
+        done: request.done,
+    }
+}
+
+fn decode_install_snapshot(install: pb::InstallSnapshot) -> Parsed<Message> {
+    let sender_term = term("term", install.term)?;
+    let last = EntryId {
+        index: index("last_index", install.last_index)?,
+        term: term("last_term", install.last_term)?,
+    };
+    if last.index == Index(0) {
         return Err(wrong("last_index", "a snapshot contains one entry at least"));
     }
-    if of < last.1 {
-        return Err(wrong("last_term", format!("{:?} is after {of:?}", last.1)));
+    if sender_term < last.term {
+        return Err(wrong("last_term", format!("{:?} is after {sender_term:?}", last.term)));
     }
-    let piece = decode_piece(install.piece.ok_or_else(|| wrong("piece", "missing"))?)?;
-    Ok(Message::InstallSnapshot {
-        term: of,
-        last,
-        number: install.number,
-        piece,
+    let chunk = decode_chunk(install.chunk.ok_or_else(|| wrong("chunk", "missing"))?)?;
+    Ok(Message::InstallSnapshot(InstallSnapshot {
+        term: sender_term,
+        last_included: last,
+        chunk_index: install.chunk_index,
+        chunk,
         done: install.done,
-    })
+    }))
 }
 
-fn encode_change(change: &Change) -> pb::Change {
-    use pb::change::Change as Wire;
+fn encode_change(change: &ConfChange) -> pb::ConfChange {
+    use pb::conf_change::Change as Wire;
     let change = match change {
-        Change::Add(id, address, standing) => Wire::Add(pb::AddMemberRequest {
+        ConfChange::Add(id, address, role) => Wire::Add(pb::AddMemberRequest {
             id: id.0,
             address: address.to_string(),
-            learner: *standing == Standing::Learner,
+            learner: *role == MemberRole::Learner,
             ..<_>::default()
         }),
-        Change::Promote(id) => {
+        ConfChange::Promote(id) => {
             Wire::Promote(pb::PromoteMemberRequest { id: id.0, ..<_>::default() })
         }
-        Change::Remove(id) => Wire::Remove(pb::RemoveMemberRequest { id: id.0, ..<_>::default() }),
-        Change::Transfer(to) => Wire::Transfer(pb::TransferLeadershipRequest {
+        ConfChange::Remove(id) => {
+            Wire::Remove(pb::RemoveMemberRequest { id: id.0, ..<_>::default() })
+        }
+        ConfChange::Transfer(to) => Wire::Transfer(pb::TransferLeadershipRequest {
             to: to.map(|to| to.0),
             ..<_>::default()
         }),
     };
-    pb::Change { change: Some(change) }
+    pb::ConfChange { change: Some(change) }
 }
 
-/// Decodes a change of the members or the leader. A new voter starts as [`Standing::Joining`].
-fn decode_change(change: pb::Change) -> Parsed<Change> {
-    use pb::change::Change as Wire;
+/// Decodes a change of the members or the leader. A new voter starts as [`MemberRole::Joining`].
+fn decode_change(change: pb::ConfChange) -> Parsed<ConfChange> {
+    use pb::conf_change::Change as Wire;
     Ok(match change.change.ok_or_else(|| wrong("change", "missing"))? {
         Wire::Add(add) => {
-            let standing = if add.learner { Standing::Learner } else { Standing::Joining };
-            Change::Add(NodeId(add.id), address(&add.address)?, standing)
+            let role = if add.learner { MemberRole::Learner } else { MemberRole::Joining };
+            ConfChange::Add(NodeId(add.id), address(&add.address)?, role)
         }
-        Wire::Promote(promote) => Change::Promote(NodeId(promote.id)),
-        Wire::Remove(remove) => Change::Remove(NodeId(remove.id)),
-        Wire::Transfer(transfer) => Change::Transfer(transfer.to.map(NodeId)),
+        Wire::Promote(promote) => ConfChange::Promote(NodeId(promote.id)),
+        Wire::Remove(remove) => ConfChange::Remove(NodeId(remove.id)),
+        Wire::Transfer(transfer) => ConfChange::Transfer(transfer.to.map(NodeId)),
     })
 }
 
-fn encode_outcome(request_id: RequestId, outcome: Result<Outcome, &Refusal>) -> pb::Outcome {
-    let outcome = outcome.unwrap_or_else(|refusal| Outcome::Refusal(encode_refusal(refusal)));
+fn encode_outcome(request_id: RequestId, outcome: Result<Outcome, &Error>) -> pb::Outcome {
+    let outcome = outcome.unwrap_or_else(|error| Outcome::Error(encode_error(error)));
     pb::Outcome { request_id: request_id.0, outcome: Some(outcome) }
 }
 
 /// Decodes a message with an outcome. `read` decodes the value of a successful one.
 fn decode_outcome<T>(
-    message: fn(RequestId, Result<T, Refusal>) -> Message,
+    message: fn(RequestId, Result<T, Error>) -> Message,
     outcome: pb::Outcome,
     read: impl FnOnce(Outcome) -> Option<Parsed<T>>,
 ) -> Parsed<Message> {
     let request_id = RequestId(outcome.request_id);
     let outcome = outcome.outcome.ok_or_else(|| wrong("outcome", "missing"))?;
-    if let Outcome::Refusal(refusal) = &outcome {
-        return Ok(message(request_id, Err(decode_refusal(refusal)?)));
+    if let Outcome::Error(error) = &outcome {
+        return Ok(message(request_id, Err(decode_error(error)?)));
     }
-    let read = read(outcome).ok_or_else(|| wrong("outcome", "answers something else"))?;
+    let read = read(outcome).ok_or_else(|| wrong("outcome", "does not fit the request"))?;
     Ok(message(request_id, Ok(read?)))
 }

@@ -1,5 +1,5 @@
-//! What `ensemble test raft` does: clients use a few shared keys, one of them watches all changes,
-//! and the answers have to be linearizable.
+//! The workload of `ensemble test raft`: clients use a few shared keys, one of them watches all
+//! changes, and the history must be linearizable.
 
 mod bugs;
 
@@ -12,18 +12,18 @@ use fault_test::{
 };
 use pb::condition::Condition as Kind;
 use proto::ensemble::raft::v1 as pb;
-use raft_protocol::linear::OperationId;
-use raft_protocol::store::{Action, Answer, Condition, Item};
-use raft_protocol::{Index, linear};
+use raft_protocol::linearizability::OperationId;
+use raft_protocol::store::{Action, Condition, Item, StoreResponse};
+use raft_protocol::{Index, linearizability};
 use rand::Rng as _;
 use serde_json::{Value, json};
 
 use crate::client::{self, Error, Options, deleted};
 
-/// Few keys, so that the clients get in each other's way.
+/// Few keys, so that the clients contend for them.
 const KEYS: u32 = 5;
 
-/// The proof of the replicated store.
+/// The fault test of the replicated store.
 pub static WORKLOAD: Workload = Workload {
     system: "raft",
     about: "Clients read, set and delete five shared keys, partly on condition, and half of them \
@@ -33,7 +33,7 @@ pub static WORKLOAD: Workload = Workload {
         _ => Box::pin(read_and_write(client)),
     },
     finish: None,
-    judge: |history| vec![is_linearizable(history), is_gapless(history)],
+    judge: |history| vec![check_linearizability(history), check_watch(history)],
     faults: NemesisConfig {
         role: "raft-node",
         kinds: FaultKind::ALL,
@@ -82,7 +82,7 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
         let name = format!("{}/{key}", client.run());
         let expected = client.random.random_bool(0.3).then(|| seen.get(&key).copied().unwrap_or(0));
         let condition = expected.map(|version| match version {
-            0 => Kind::Absent(pb::Nothing {}),
+            0 => Kind::Absent(pb::Empty {}),
             version => Kind::Version(version),
         });
         let condition = condition.map(|kind| pb::Condition { condition: Some(kind) });
@@ -90,12 +90,13 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
         let (call, result) = if choice < 4 {
             let call = client.begin("get", json!({ "key": key }));
             let request = pb::GetRequest { key: name.into(), ..<_>::default() };
-            let found = |answer: pb::GetResponse| json!({ "found": answer.item.map(shown) });
+            let found =
+                |response: pb::GetResponse| json!({ "found": response.item.map(item_json) });
             (call, store.send_to_any(request).await.map(found))
         } else if choice < 5 {
             let call = client.begin("delete", json!({ "key": key, "if_version": expected }));
             let request = pb::DeleteRequest { key: name.into(), condition, ..<_>::default() };
-            (call, store.send(request).await.map(|answer| changed(deleted(answer))))
+            (call, store.send(request).await.map(|response| write_json(deleted(response))))
         } else {
             // Every value is written once, so that a read shows which write it saw.
             serial += 1;
@@ -104,23 +105,23 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
             let call = client.begin("put", input);
             let (key, value) = (name.into(), value.into());
             let put = pb::PutRequest { key, value, condition, ..<_>::default() };
-            // A command of a session is repeated until it has an answer, and takes effect once.
+            // A command of a session is retried until it has a response, and takes effect once.
             let in_session = client.number.is_multiple_of(2);
             let outcome = if in_session { session.send(put).await } else { store.send(put).await };
-            (call, outcome.map(changed))
+            (call, outcome.map(write_json))
         };
         match result {
-            Ok(answer) => {
-                let version =
-                    [&answer, &answer["found"], &answer["unmet"]].map(|it| &it["version"]);
+            Ok(response) => {
+                let version = [&response, &response["found"], &response["condition_failed"]]
+                    .map(|it| &it["version"]);
                 seen.insert(key, version.into_iter().find_map(Value::as_u64).unwrap_or(0));
-                call.answered(answer);
+                call.answered(response);
             }
             Err(error) => {
                 if let Error::NoSession(_) = error {
                     session = store.session();
                 }
-                match error.may_have_been_done() {
+                match error.may_have_been_executed() {
                     true => call.unknown(error),
                     false => call.failed(error),
                 }
@@ -130,57 +131,57 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn changed(outcome: pb::PutResponse) -> Value {
+fn write_json(outcome: pb::PutResponse) -> Value {
     match outcome.done {
         true => json!({ "version": outcome.version, "previous": outcome.previous }),
-        false => json!({ "unmet": outcome.current.map(shown) }),
+        false => json!({ "condition_failed": outcome.current.map(item_json) }),
     }
 }
 
-fn shown(pb::Item { value, version, created, .. }: pb::Item) -> Value {
+fn item_json(pb::Item { value, version, created, .. }: pb::Item) -> Value {
     json!({ "value": String::from_utf8_lossy(&value), "version": version, "created": created })
 }
 
-/// Each operation takes effect at one moment between its call and its answer.
-fn is_linearizable(history: &History) -> CheckResult {
+/// Checks that each operation takes effect at one instant between its invocation and its response.
+fn check_linearizability(history: &History) -> CheckResult {
     let calls = history.calls.iter().enumerate().filter(|(_, call)| call.operation != "watch");
-    let moments = |(place, call): (usize, &Call)| {
-        [(call.began_us, false, place), (call.ended_us, true, place)]
+    let events = |(position, call): (usize, &Call)| {
+        [(call.began_us, false, position), (call.ended_us, true, position)]
     };
-    let mut moments: Vec<_> = calls.flat_map(moments).collect();
-    moments.sort_unstable();
-    let (mut operations, mut places) = (linear::History::default(), Vec::new());
+    let mut events: Vec<_> = calls.flat_map(events).collect();
+    events.sort_unstable();
+    let (mut operations, mut positions) = (linearizability::History::default(), Vec::new());
     let mut ids = BTreeMap::new();
-    for (at, has_ended, place) in moments {
-        let (call, at) = (&history.calls[place], Duration::from_micros(at));
+    for (at, has_ended, position) in events {
+        let (call, at) = (&history.calls[position], Duration::from_micros(at));
         if !has_ended {
-            ids.insert(place, begin(&mut operations, at, call));
-            places.push(place);
+            ids.insert(position, begin(&mut operations, at, call));
+            positions.push(position);
             continue;
         }
         match &call.outcome {
             Outcome::Answered(value) => {
-                operations.answer(ids[&place], at, answer(call.operation, value));
+                operations.complete(ids[&position], at, parse_response(call.operation, value));
             }
-            Outcome::Failed(_) => operations.refuse(ids[&place]),
+            Outcome::Failed(_) => operations.reject(ids[&position]),
             Outcome::Unknown(_) => (),
         }
     }
     let title = "Reads and writes are linearizable: every read sees the latest write";
     let (checked, violation) = match operations.check() {
-        Ok(checked) => (checked.answered, None),
+        Ok(checked) => (checked.completed, None),
         // The search for an order took too long.
-        Err(contradiction) if !contradiction.is_proven => (0, None),
-        Err(contradiction) => {
-            let needed = operations.smallest_part(&contradiction);
-            let calls = needed.into_iter().map(|id| places[id.0]).collect();
-            (places.len(), Some(Violation { reason: contradiction.explanation, calls }))
+        Err(violation) if !violation.is_conclusive => (0, None),
+        Err(violation) => {
+            let needed = operations.minimal_counterexample(&violation);
+            let calls = needed.into_iter().map(|id| positions[id.0]).collect();
+            (positions.len(), Some(Violation { reason: violation.explanation, calls }))
         }
     };
     CheckResult::new("raft/linearizable", title, checked, violation)
 }
 
-fn begin(operations: &mut linear::History, at: Duration, call: &Call) -> OperationId {
+fn begin(operations: &mut linearizability::History, at: Duration, call: &Call) -> OperationId {
     let text = |name: &str| call.input[name].as_str().unwrap_or_default().as_bytes();
     let (key, client) = (text("key").into(), call.client);
     let condition = match call.input["if_version"].as_u64() {
@@ -193,10 +194,10 @@ fn begin(operations: &mut linear::History, at: Duration, call: &Call) -> Operati
         "delete" => Action::Delete { key, condition },
         _ => Action::Put { key, value: text("value").into(), lease: None, condition },
     };
-    operations.act(client, at, action)
+    operations.write(client, at, action)
 }
 
-fn answer(operation: &str, answer: &Value) -> Answer {
+fn parse_response(operation: &str, response: &Value) -> StoreResponse {
     let index = |value: &Value| Index(value.as_u64().unwrap_or_default());
     let item = |item: &Value| {
         item.is_object().then(|| Item {
@@ -206,39 +207,43 @@ fn answer(operation: &str, answer: &Value) -> Answer {
             lease: None,
         })
     };
-    let (version, previous) = (index(&answer["version"]), answer["previous"].as_u64().map(Index));
+    let (version, previous) =
+        (index(&response["version"]), response["previous"].as_u64().map(Index));
     match operation {
-        "get" => Answer::Item(item(&answer["found"])),
-        _ if answer.get("unmet").is_some() => Answer::Unmet(item(&answer["unmet"])),
-        "delete" => Answer::Deleted { version, previous },
-        _ => Answer::Put { version, previous },
+        "get" => StoreResponse::Item(item(&response["found"])),
+        _ if response.get("condition_failed").is_some() => {
+            StoreResponse::ConditionFailed(item(&response["condition_failed"]))
+        }
+        "delete" => StoreResponse::Deleted { version, previous },
+        _ => StoreResponse::Put { version, previous },
     }
 }
 
 /// The watch returns each change once and in order.
-fn is_gapless(history: &History) -> CheckResult {
-    let version = |answer: &Value| answer["version"].as_u64();
+fn check_watch(history: &History) -> CheckResult {
+    let version = |response: &Value| response["version"].as_u64();
     let watched = history.answered("watch");
-    let watched = watched.filter_map(|(place, _, change)| Some((version(change)?, place)));
+    let watched = watched.filter_map(|(position, _, change)| Some((version(change)?, position)));
     let watched: Vec<_> = watched.collect();
     let seen: BTreeSet<_> = watched.iter().map(|(version, _)| *version).collect();
     let disorder = watched.windows(2).find(|pair| pair[1].0 <= pair[0].0).map(|pair| Violation {
         reason: format!("the watch returned version {} after {}", pair[1].0, pair[0].0),
-        calls: pair.iter().map(|(_, place)| *place).collect(),
+        calls: pair.iter().map(|(_, position)| *position).collect(),
     });
     let changes = history.answered("put").chain(history.answered("delete"));
     let missed = || {
         let (first, last) = (*seen.first()?, *seen.last()?);
         // The deletion of a key that does not exist changes nothing.
         let changes = changes
-            .filter(|(_, call, answer)| call.operation == "put" || answer["previous"].is_u64());
-        let mut versions = changes.filter_map(|(place, _, answer)| Some((version(answer)?, place)));
+            .filter(|(_, call, response)| call.operation == "put" || response["previous"].is_u64());
+        let mut versions =
+            changes.filter_map(|(position, _, response)| Some((version(response)?, position)));
         versions.find(|(it, _)| (first..last).contains(it) && !seen.contains(it))
     };
     let violation = disorder.or_else(|| {
-        missed().map(|(version, place)| Violation {
+        missed().map(|(version, position)| Violation {
             reason: format!("the watch did not return version {version}"),
-            calls: vec![place],
+            calls: vec![position],
         })
     });
     let title = "A watch returns every change once and in order";

@@ -30,7 +30,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// The variable with the child's directory, seed and progress.
 const KILLED_CHILD: &str = "ENSEMBLE_STORAGE_CHILD";
 
-#[allow(clippy::disallowed_methods, reason = "a test tells its child so, and no role")]
+#[allow(clippy::disallowed_methods, reason = "a test configures its child process")]
 fn child_variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
@@ -43,7 +43,7 @@ fn run(work: impl Future<Output = ()>) {
 
 fn state_after(seed: u64, batches: u64) -> (Model, Workload) {
     let (mut model, mut workload) = (Model::default(), Workload::new(seed));
-    workload.longest = 20_000;
+    workload.max_value_bytes = 20_000;
     for _ in 0..batches {
         workload.batch(&mut model);
     }
@@ -86,8 +86,8 @@ fn killed_process_loses_no_acknowledged_records() {
                 .stderr(Stdio::piped())
                 .spawn()
                 .unwrap();
-            let wanted = batches + 1 + workload.draw(20);
-            let delay = workload.draw(3_000);
+            let wanted = batches + 1 + workload.random_below(20);
+            let delay = workload.random_below(3_000);
             let mut acknowledged = batches;
             for line in BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap) {
                 let did = line.strip_prefix("did ").and_then(|number| number.parse().ok());

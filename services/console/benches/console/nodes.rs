@@ -51,7 +51,7 @@ impl Node {
     fn view(self, changes: u64) -> String {
         let last = 1_000 + changes * 3;
         let member = |id: u32| {
-            json!({ "id": id, "address": format!("127.0.0.1:{}", 50_071 + id), "standing": "voter",
+            json!({ "id": id, "address": format!("127.0.0.1:{}", 50_071 + id), "role": "voter",
                     "matched": last - 2, "silent_ms": changes % 60, "snapshot": false })
         };
         let members = (0..20).map(member).collect::<Vec<_>>();

@@ -273,7 +273,7 @@ fn restart_is_detected_after_the_clock_is_set_back() {
         .expect("a system")
         .all()
         .into_iter()
-        .find(|it| it.id == "raft/forward");
+        .find(|it| it.id == "raft/monotonic");
     assert_eq!(forward.expect("a guarantee").holds, Some(true));
 }
 

@@ -57,7 +57,7 @@ fn interrupted_proof_is_judged() {
 fn broken_rule_is_explained() {
     let site = Site::new();
     let help = site.succeed(&["test", "raft", "--help"]);
-    assert!(help.contains("A node answers reads from its own copy"), "{help}");
+    assert!(help.contains("A node serves reads from its own copy"), "{help}");
     let output = site.run(&["test", "raft", "--bug", "read-locally"]);
     assert_eq!(output.status.code(), Some(3));
     let story = String::from_utf8_lossy(&output.stdout);

@@ -1,4 +1,4 @@
-//! Clients in a closed loop: each sends its next request as soon as the last one is answered.
+//! Clients in a closed loop: each sends its next request as soon as it has the last response.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +9,12 @@ use rand::{Rng as _, SeedableRng as _};
 use testing::bench::load::Tally;
 use tokio::task::JoinSet;
 
-use super::connection::{Connection, Work};
+use super::connection::{Connection, Operation};
 
 /// The number of keys, so large that two clients seldom use the same one.
 pub(super) const KEYS: u64 = 10_000;
 /// The number of clients that write the keys before anything is measured.
-const FILLERS: usize = 64;
+const FILL_CLIENTS: usize = 64;
 const FILL_DEADLINE: Duration = Duration::from_secs(300);
 
 /// The connections that all clients of a cluster share.
@@ -22,10 +22,10 @@ const FILL_DEADLINE: Duration = Duration::from_secs(300);
 pub(super) struct Clients(pub(super) Vec<Connection>);
 
 impl Clients {
-    /// Sends requests for random keys for this long. Later answers do not count.
+    /// Sends requests for random keys for this long. Later responses do not count.
     pub(super) async fn run(
         &self,
-        work: Work,
+        operation: Operation,
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Tally> {
@@ -35,7 +35,7 @@ impl Clients {
             // The same keys in every run.
             let mut random = StdRng::seed_from_u64(client as u64);
             let keys = std::iter::repeat_with(move || random.random_range(0..KEYS));
-            running.spawn(send(self.0.clone(), client, work, keys, Some(end)));
+            running.spawn(send(self.0.clone(), client, operation, keys, Some(end)));
         }
         Tally::collect(running, length).await
     }
@@ -43,9 +43,9 @@ impl Clients {
     /// Puts this many keys, each once.
     pub(super) async fn fill(&self, keys: u64) -> anyhow::Result<()> {
         let mut running = JoinSet::new();
-        for client in 0..FILLERS {
-            let keys = (client as u64..keys).step_by(FILLERS);
-            running.spawn(send(self.0.clone(), client, Work::Put, keys, None));
+        for client in 0..FILL_CLIENTS {
+            let keys = (client as u64..keys).step_by(FILL_CLIENTS);
+            running.spawn(send(self.0.clone(), client, Operation::Put, keys, None));
         }
         let tally = Tally::collect(running, FILL_DEADLINE).await?;
         let reason = tally.failure.unwrap_or_default();
@@ -63,7 +63,7 @@ pub(super) fn key(number: u64) -> Bytes {
 async fn send(
     mut connections: Vec<Connection>,
     client: usize,
-    work: Work,
+    operation: Operation,
     keys: impl Iterator<Item = u64>,
     end: Option<Instant>,
 ) -> Tally {
@@ -71,13 +71,13 @@ async fn send(
     let count = connections.len();
     for (turn, number) in keys.enumerate() {
         let sent = Instant::now();
-        let outcome = connections[(client + turn) % count].request(work, key(number)).await;
-        let answered = Instant::now();
-        if end.is_some_and(|end| answered >= end) {
+        let outcome = connections[(client + turn) % count].request(operation, key(number)).await;
+        let received = Instant::now();
+        if end.is_some_and(|end| received >= end) {
             break;
         }
         match outcome {
-            Ok(()) => tally.answer(answered - sent),
+            Ok(()) => tally.answer(received - sent),
             Err(status) => tally.fail(status).await,
         }
     }

@@ -18,7 +18,7 @@ pub(super) const NODES: usize = 3;
 
 /// The deadline of one put while a node may be dead or without a leader; many times what a put
 /// takes.
-const TRY_DEADLINE: Duration = Duration::from_millis(25);
+const ATTEMPT_DEADLINE: Duration = Duration::from_millis(25);
 /// The deadline for a first put, and for agreement on a leader.
 const AGREEMENT_DEADLINE: Duration = Duration::from_secs(30);
 const STATUS_DEADLINE: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 /// The types of Linux's file systems in memory: tmpfs and ramfs.
 const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
-/// Whose nodes they are.
+/// The program that the nodes run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// `raft-node` with its default settings.
@@ -51,20 +51,20 @@ impl Kind {
 #[derive(Debug)]
 pub(super) struct Setup {
     etcd: PathBuf,
-    /// The folder of all nodes' data, which is removed at the end.
+    /// The directory of all nodes' data, which is removed at the end.
     data: TempDir,
 }
 
 impl Setup {
     pub(super) fn new(cli: &Cli) -> anyhow::Result<Self> {
-        let shown = cli.data.display();
-        let kind = statfs(&cli.data).with_context(|| format!("checking {shown}"))?.f_type as u32;
+        let path = cli.data.display();
+        let kind = statfs(&cli.data).with_context(|| format!("checking {path}"))?.f_type as u32;
         ensure!(
             !IN_MEMORY.contains(&kind),
-            "{shown} is in memory; set --data to a folder on a disk"
+            "{path} is in memory; set --data to a directory on a disk"
         );
         let data = tempfile::Builder::new().prefix("bench-raft-").tempdir_in(&cli.data);
-        let data = data.with_context(|| format!("creating a folder in {shown}"))?;
+        let data = data.with_context(|| format!("creating a directory in {path}"))?;
         Ok(Self { etcd: cli.etcd.clone(), data })
     }
 }
@@ -74,14 +74,14 @@ impl Setup {
 pub(super) struct Cluster<'a> {
     pub(super) kind: Kind,
     setup: &'a Setup,
-    /// Declared before the folder, so that the nodes are killed before it is removed.
+    /// Declared before the directory, so that the nodes are killed before it is removed.
     pub(super) processes: Vec<Process>,
     /// Where the nodes serve clients.
     addresses: [SocketAddr; NODES],
     /// Where nodes of etcd serve each other.
     peers: [SocketAddr; NODES],
     connections: Vec<Connection>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl<'a> Cluster<'a> {
@@ -89,10 +89,10 @@ impl<'a> Cluster<'a> {
     /// was acknowledged.
     pub(super) async fn start(setup: &'a Setup, kind: Kind) -> anyhow::Result<(Self, Duration)> {
         let (addresses, peers) = (free_addresses(), free_addresses());
-        let folder = tempfile::tempdir_in(setup.data.path()).context("creating a folder")?;
+        let directory = tempfile::tempdir_in(setup.data.path()).context("creating a directory")?;
         let connections = addresses.map(|address| Connection::lazy(kind, address)).into();
         let processes = Vec::new();
-        let mut cluster = Self { kind, setup, processes, addresses, peers, connections, folder };
+        let mut cluster = Self { kind, setup, processes, addresses, peers, connections, directory };
         let started = Instant::now();
         for index in 0..NODES {
             cluster.processes.push(cluster.start_node(index)?);
@@ -106,31 +106,31 @@ impl<'a> Cluster<'a> {
         // The kernel kills the node when this program is killed and cannot do it.
         let mut command = Command::new("setpriv");
         command.env_clear().args(["--pdeathsig", "KILL", "--"]);
-        let folder = self.folder.path().join(index.to_string());
+        let directory = self.directory.path().join(index.to_string());
         match self.kind {
-            Kind::Ours => self.ours(index, &folder, &mut command),
-            Kind::Etcd => self.etcd(index, &folder, &mut command),
+            Kind::Ours => self.ours(index, &directory, &mut command),
+            Kind::Etcd => self.etcd(index, &directory, &mut command),
             Kind::TunedEtcd => {
-                self.etcd(index, &folder, &mut command);
+                self.etcd(index, &directory, &mut command);
                 command.args(["--heartbeat-interval", "50", "--election-timeout", "300"]);
             }
         }
         Process::start(format!("node {}", index + 1), command)
     }
 
-    fn ours(&self, index: usize, folder: &Path, command: &mut Command) {
+    fn ours(&self, index: usize, directory: &Path, command: &mut Command) {
         let members = join(self.addresses, |number, address| format!("{number}={address}"));
         command
             .arg(env!("CARGO_BIN_EXE_raft-node"))
             .env("RAFT_ID", (index + 1).to_string())
             .env("RAFT_MEMBERS", members)
-            .env("RAFT_DIRECTORY", folder);
+            .env("RAFT_DIRECTORY", directory);
     }
 
-    fn etcd(&self, index: usize, folder: &Path, command: &mut Command) {
+    fn etcd(&self, index: usize, directory: &Path, command: &mut Command) {
         let (clients, peers) = (self.addresses[index], self.peers[index]);
         let members = join(self.peers, |number, peer| format!("n{number}=http://{peer}"));
-        command.arg(&self.setup.etcd).arg("--data-dir").arg(folder);
+        command.arg(&self.setup.etcd).arg("--data-dir").arg(directory);
         command.arg("--name").arg(format!("n{}", index + 1));
         command.arg("--listen-client-urls").arg(format!("http://{clients}"));
         command.arg("--advertise-client-urls").arg(format!("http://{clients}"));
@@ -148,9 +148,9 @@ impl<'a> Cluster<'a> {
     /// Sends a put to these nodes in turn until one acknowledges it. Returns when that was.
     pub(super) async fn put_acknowledged(&mut self, nodes: &[usize]) -> anyhow::Result<Instant> {
         let started = Instant::now();
-        let mut last = String::from("no answer");
+        let mut last = String::from("no response");
         for &node in nodes.iter().cycle() {
-            match tokio::time::timeout(TRY_DEADLINE, self.connections[node].put(key(0))).await {
+            match tokio::time::timeout(ATTEMPT_DEADLINE, self.connections[node].put(key(0))).await {
                 Ok(Ok(())) => return Ok(Instant::now()),
                 Ok(Err(status)) => {
                     last = status.to_string();
@@ -171,7 +171,7 @@ impl<'a> Cluster<'a> {
     pub(super) async fn agreed_leader(&mut self) -> anyhow::Result<usize> {
         let started = Instant::now();
         let mut target = None;
-        let mut last = String::from("no answer");
+        let mut last = String::from("no response");
         while started.elapsed() < AGREEMENT_DEADLINE {
             for process in &mut self.processes {
                 process.ensure_running()?;
@@ -190,7 +190,7 @@ impl<'a> Cluster<'a> {
                     }
                 }
                 Ok(Err(status)) => last = status.to_string(),
-                Err(_) => last = format!("no answer in {STATUS_DEADLINE:?}"),
+                Err(_) => last = format!("no response in {STATUS_DEADLINE:?}"),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

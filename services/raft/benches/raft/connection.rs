@@ -21,7 +21,7 @@ const _: () = assert!(VALUE.len() == 64);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Work {
+pub(super) enum Operation {
     Put,
     /// Read keys linearizably.
     Get,
@@ -57,10 +57,10 @@ impl Connection {
         }
     }
 
-    pub(super) async fn request(&mut self, work: Work, key: Bytes) -> Result<(), Status> {
-        match work {
-            Work::Put => self.put(key).await,
-            Work::Get => self.get(key).await,
+    pub(super) async fn request(&mut self, operation: Operation, key: Bytes) -> Result<(), Status> {
+        match operation {
+            Operation::Put => self.put(key).await,
+            Operation::Get => self.get(key).await,
         }
     }
 
@@ -88,8 +88,9 @@ impl Connection {
             }
             Self::Etcd(client) => {
                 let request = etcd::RangeRequest { key };
-                let answer: etcd::RangeResponse = etcd::call(client, etcd::RANGE, request).await?;
-                answer.kvs.into_iter().next().map(|pair| pair.value)
+                let response: etcd::RangeResponse =
+                    etcd::call(client, etcd::RANGE, request).await?;
+                response.kvs.into_iter().next().map(|pair| pair.value)
             }
         };
         match value {

@@ -70,6 +70,6 @@ where
 {
     client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let codec = ProstCodec::<Q, A>::default();
-    let answer = client.unary(Request::new(request), PathAndQuery::from_static(method), codec);
-    answer.await.map(tonic::Response::into_inner)
+    let response = client.unary(Request::new(request), PathAndQuery::from_static(method), codec);
+    response.await.map(tonic::Response::into_inner)
 }

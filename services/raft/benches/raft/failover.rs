@@ -6,7 +6,7 @@ use std::time::Instant;
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::spread::Spread;
 
-use super::Pace;
+use super::Schedule;
 use super::cluster::{Cluster, Kind, NODES, Setup};
 
 const GOAL: Goal = Goal::AtMost(350.0);
@@ -16,21 +16,22 @@ const KINDS: [Kind; 3] = [Kind::Ours, Kind::TunedEtcd, Kind::Etcd];
 const PUTS_BEFORE: usize = 20;
 
 /// The clusters take turns.
-pub(super) async fn measure(setup: &Setup, pace: Pace) -> anyhow::Result<Vec<Section>> {
+pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut clusters = Vec::new();
     for kind in KINDS {
         clusters.push((Cluster::start(setup, kind).await?.0, Vec::new()));
     }
-    for _ in 0..pace.kills {
-        for (cluster, taken) in &mut clusters {
-            taken.push(kill_leader(cluster).await?);
+    for _ in 0..schedule.kills {
+        for (cluster, samples_ms) in &mut clusters {
+            samples_ms.push(kill_leader(cluster).await?);
         }
     }
-    let spreads: Vec<_> = clusters.into_iter().map(|(_, taken)| Spread::of(taken)).collect();
+    let spreads: Vec<_> =
+        clusters.into_iter().map(|(_, samples_ms)| Spread::of(samples_ms)).collect();
     let title = "kill -9 the leader: time until the next put is acknowledged";
     let mut section = Section::new(title, "etcd");
     for (settings, peer) in [("at 50/300 ms", &spreads[1]), ("by default", &spreads[2])] {
-        let what = format!("median of {}, the peer {settings}", pace.kills);
+        let what = format!("median of {}, the peer {settings}", schedule.kills);
         let figure = Figure::new(what, "ms", spreads[0].median).against(peer.median);
         section.add(figure.goal(GOAL).aim(AIM));
     }

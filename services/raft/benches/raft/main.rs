@@ -2,14 +2,14 @@
 //! same disk.
 //!
 //! Bare tonic clients in this process send requests to both. Each client sends its next request as
-//! soon as the last one is answered, and uses the nodes in turn, as etcd's own client does. All
+//! soon as it has the last response, and uses the nodes in turn, as etcd's own client does. All
 //! clients share one connection to each node, which is best for etcd.
 
 mod clients;
 mod cluster;
 mod connection;
 mod etcd;
-mod fail_over;
+mod failover;
 mod memory;
 mod start;
 mod throughput;
@@ -26,7 +26,7 @@ use self::cluster::Setup;
 /// Measure the replicated store, and print each figure beside that of etcd in the same run
 ///
 /// It needs etcd 3.4 or later. All nodes listen on loopback and end with the benchmark, which
-/// removes their data. It fails only when something cannot be measured, whatever the verdicts.
+/// removes their data. It fails only when something cannot be measured, whatever the results.
 #[derive(Debug, Parser)]
 struct Cli {
     #[command(flatten)]
@@ -35,11 +35,11 @@ struct Cli {
     #[arg(long, value_name = "FILE", default_value = "etcd")]
     etcd: PathBuf,
     /// Where the nodes keep their data, on a real disk
-    #[arg(long, value_name = "FOLDER", default_value = env!("CARGO_TARGET_TMPDIR"))]
+    #[arg(long, value_name = "DIRECTORY", default_value = env!("CARGO_TARGET_TMPDIR"))]
     data: PathBuf,
 }
 
-/// What can be measured.
+/// The parts of the benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
     /// Puts and gets per second, their latency and their cost
@@ -54,7 +54,7 @@ enum Part {
 
 /// How long and how often everything is measured.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
+struct Schedule {
     rounds: usize,
     round: Duration,
     warm_up: Duration,
@@ -67,7 +67,7 @@ struct Pace {
     keys: u64,
 }
 
-impl Pace {
+impl Schedule {
     const THOROUGH: Self = Self {
         rounds: 5,
         round: Duration::from_secs(3),
@@ -93,14 +93,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    let pace = if cli.options.quick { Pace::QUICK } else { Pace::THOROUGH };
+    let schedule = if cli.options.quick { Schedule::QUICK } else { Schedule::THOROUGH };
     bench::run(async {
         let setup = Setup::new(&cli)?;
         let measure = async |part| match part {
-            Part::Throughput => throughput::measure(&setup, pace).await,
-            Part::FailOver => fail_over::measure(&setup, pace).await,
-            Part::Start => start::measure(&setup, pace).await,
-            Part::Memory => memory::measure(&setup, pace).await,
+            Part::Throughput => throughput::measure(&setup, schedule).await,
+            Part::FailOver => failover::measure(&setup, schedule).await,
+            Part::Start => start::measure(&setup, schedule).await,
+            Part::Memory => memory::measure(&setup, schedule).await,
         };
         cli.options.measure(measure).await
     })

@@ -3,7 +3,7 @@
 use testing::bench::figures::{Figure, Goal, Section, number};
 use testing::bench::usage::{Memory, largest_memory};
 
-use super::Pace;
+use super::Schedule;
 use super::cluster::{Cluster, Kind, Setup};
 
 /// The goal and the aim for an idle node, in MiB.
@@ -12,11 +12,11 @@ const IDLE_GOALS: [f64; 2] = [12.0, 8.0];
 const FULL_GOALS: [f64; 2] = [60.0, 40.0];
 
 /// Measures one cluster after the other.
-pub(super) async fn measure(setup: &Setup, pace: Pace) -> anyhow::Result<Vec<Section>> {
+pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut section = Section::new("memory of the node that uses most", "etcd");
-    let ours = idle_and_full(setup, Kind::Ours, pace).await?;
-    let peer = idle_and_full(setup, Kind::Etcd, pace).await?;
-    let full = format!("after {} puts of distinct keys", number(pace.keys as f64));
+    let ours = idle_and_full(setup, Kind::Ours, schedule).await?;
+    let peer = idle_and_full(setup, Kind::Etcd, schedule).await?;
+    let full = format!("after {} puts of distinct keys", number(schedule.keys as f64));
     for (index, (when, [goal, aim])) in
         [("idle", IDLE_GOALS), (&full, FULL_GOALS)].into_iter().enumerate()
     {
@@ -30,11 +30,15 @@ pub(super) async fn measure(setup: &Setup, pace: Pace) -> anyhow::Result<Vec<Sec
     Ok(vec![section])
 }
 
-async fn idle_and_full(setup: &Setup, kind: Kind, pace: Pace) -> anyhow::Result<[Memory; 2]> {
+async fn idle_and_full(
+    setup: &Setup,
+    kind: Kind,
+    schedule: Schedule,
+) -> anyhow::Result<[Memory; 2]> {
     let (mut cluster, _) = Cluster::start(setup, kind).await?;
-    tokio::time::sleep(pace.idle).await;
+    tokio::time::sleep(schedule.idle).await;
     let idle = largest_memory(&cluster.processes)?;
-    cluster.clients(&[0, 1, 2]).fill(pace.keys).await?;
+    cluster.clients(&[0, 1, 2]).fill(schedule.keys).await?;
     cluster.agreed_leader().await?;
     Ok([idle, largest_memory(&cluster.processes)?])
 }

@@ -4,21 +4,21 @@
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::rounds::Rounds;
 
-use super::Pace;
+use super::Schedule;
 use super::clients::{Clients, KEYS};
 use super::cluster::{Cluster, Kind, Setup};
-use super::connection::Work;
+use super::connection::Operation;
 
 /// The work, the number of clients, and the goal and the aim for the ratio with all nodes.
-const LOADS: [(Work, usize, f64, f64); 4] = [
-    (Work::Put, 1, 1.5, 2.0),
-    (Work::Put, 64, 2.0, 4.0),
-    (Work::Put, 256, 2.0, 4.0),
-    (Work::Get, 64, 3.0, 6.0),
+const LOADS: [(Operation, usize, f64, f64); 4] = [
+    (Operation::Put, 1, 1.5, 2.0),
+    (Operation::Put, 64, 2.0, 4.0),
+    (Operation::Put, 256, 2.0, 4.0),
+    (Operation::Get, 64, 3.0, 6.0),
 ];
 /// The aim for the better of our two rates, over etcd's leader alone.
 const BEST_AIM: Goal = Goal::RatioAtLeast(2.0);
-const SHARES: [(&str, f64); 2] = [("p50", 0.5), ("p99", 0.99)];
+const PERCENTILES: [(&str, f64); 2] = [("p50", 0.5), ("p99", 0.99)];
 
 /// The nodes that clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,10 +36,10 @@ struct Side {
 }
 
 /// Measures each load with empty clusters.
-pub(super) async fn measure(setup: &Setup, pace: Pace) -> anyhow::Result<Vec<Section>> {
+pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut sections = Vec::new();
-    for (work, count, goal, aim) in LOADS {
-        let name = if work == Work::Put { "put" } else { "get" };
+    for (operation, count, goal, aim) in LOADS {
+        let name = if operation == Operation::Put { "put" } else { "get" };
         eprintln!("  {name}, clients: {count} …");
         let mut clusters = Vec::new();
         for kind in [Kind::Ours, Kind::Etcd] {
@@ -60,11 +60,11 @@ pub(super) async fn measure(setup: &Setup, pace: Pace) -> anyhow::Result<Vec<Sec
             }
         }
         for Side { clients, .. } in &sides {
-            clients.run(work, count, pace.warm_up).await?;
+            clients.run(operation, count, schedule.warm_up).await?;
         }
-        for _ in 0..pace.rounds {
+        for _ in 0..schedule.rounds {
             for Side { clients, rounds, .. } in &mut sides {
-                rounds.run(clients.run(work, count, pace.round)).await?;
+                rounds.run(clients.run(operation, count, schedule.round)).await?;
             }
         }
         let title = format!("linearizable {name}, clients: {count}, 64 bytes");
@@ -92,23 +92,23 @@ fn section(title: String, sides: &[Side], (goal, aim): (f64, f64)) -> Section {
             Target::All => figure.goal(Goal::RatioAtLeast(goal)).aim(Goal::RatioAtLeast(aim)),
             Target::Leader => figure,
         });
-        let shares = SHARES.map(|(_, share)| share);
-        let latencies = pair.map(|rounds| rounds.sum().latency_ms(shares));
-        for (index, (share, _)) in SHARES.iter().enumerate() {
+        let quantiles = PERCENTILES.map(|(_, share)| share);
+        let latencies = pair.map(|rounds| rounds.sum().latency_ms(quantiles));
+        for (index, (share, _)) in PERCENTILES.iter().enumerate() {
             let [ours, peer] = latencies.map(|all| all[index]);
             section.add(Figure::new(format!("{name}: {share}"), "ms", ours).against(peer));
         }
         let costs = pair.map(Rounds::cost_us);
         for (index, who) in ["the nodes", "the client"].iter().enumerate() {
             let [ours, peer] = costs.map(|all| all[index]);
-            let what = format!("{name}: processor time each, {who}");
+            let what = format!("{name}: CPU time per request, {who}");
             section.add(Figure::new(what, "µs", ours).against(peer));
         }
     }
     let [all, leader] = [Target::All, Target::Leader].map(|it| rounds(Kind::Ours, it).rate());
     let peer = rounds(Kind::Etcd, Target::Leader).rate();
     let best = all.max(leader);
-    let figure = Figure::new("our better rate over that of its leader", "a second", best);
+    let figure = Figure::new("our better rate over that of its leader", "per second", best);
     section.add(figure.against(peer).aim(BEST_AIM));
     for Side { kind, target, rounds, .. } in sides {
         let note = rounds.note("limited by the disk and the network's round trips");

@@ -3,17 +3,20 @@
 use std::fmt::{Debug, Formatter, Result};
 
 use crate::store::{Action, Condition, Event, Item, Query};
-use crate::{Configuration, Entry, Message, Payload, Snapshot};
+use crate::{
+    AppendEntries, AppendEntriesResponse, Configuration, Entry, InstallSnapshot,
+    InstallSnapshotResponse, Message, Payload, RequestVote, RequestVoteResponse, Snapshot,
+};
 
 /// The number of bytes shown of a key or a value.
-const SHOWN: usize = 32;
+const PRINTED_BYTES: usize = 32;
 
 struct Text<'a>(&'a [u8]);
 
 impl Debug for Text<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "{}", self.0[..self.0.len().min(SHOWN)].escape_ascii())?;
-        if SHOWN < self.0.len() {
+        write!(f, "{}", self.0[..self.0.len().min(PRINTED_BYTES)].escape_ascii())?;
+        if PRINTED_BYTES < self.0.len() {
             write!(f, "…({} bytes)", self.0.len())?;
         }
         Ok(())
@@ -24,10 +27,10 @@ impl Debug for Entry {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         write!(f, "{:?}@{:?}", self.index, self.term)?;
         match &self.payload {
-            Payload::Nothing => Ok(()),
+            Payload::Noop => Ok(()),
             Payload::Command(command) => {
-                if let Some(ordinal) = command.ordinal {
-                    write!(f, " s{}/{}", ordinal.session.0, ordinal.sequence)?;
+                if let Some(session_sequence) = command.session_sequence {
+                    write!(f, " s{}/{}", session_sequence.session.0, session_sequence.sequence)?;
                 }
                 write!(f, " {:?}", command.action)
             }
@@ -38,58 +41,88 @@ impl Debug for Entry {
 
 impl Debug for Configuration {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        f.debug_map().entries(self.members.iter().map(|(id, of)| (id, of.standing))).finish()
+        f.debug_map().entries(self.members.iter().map(|(id, member)| (id, member.role))).finish()
     }
 }
 
 impl Debug for Snapshot {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        let (index, term) = self.last;
-        write!(f, "to {index:?}@{term:?}: {:?}, {:?}", self.configuration, self.store)
+        write!(f, "to {:?}: {:?}, {:?}", self.last, self.configuration, self.store)
     }
 }
 
 impl Debug for Message {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
-            Self::RequestVote { term, last: (index, of), pre, transfer } => {
-                let kind = if *pre { "RequestPreVote" } else { "RequestVote" };
-                let wanted = if *transfer { " by transfer" } else { "" };
-                write!(f, "{kind} {term:?} last {index:?}@{of:?}{wanted}")
+            Self::RequestVote(RequestVote { term, last_log, pre_vote, transfer }) => {
+                let kind = if *pre_vote { "RequestPreVote" } else { "RequestVote" };
+                let cause = if *transfer { " by transfer" } else { "" };
+                write!(f, "{kind} {term:?} last {last_log:?}{cause}")
             }
-            Self::Vote { term, granted, pre } => {
-                let kind = if *pre { "PreVote" } else { "Vote" };
-                write!(f, "{kind} {term:?} {}", if *granted { "granted" } else { "refused" })
+            Self::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }) => {
+                let kind = if *pre_vote { "PreVoteResponse" } else { "RequestVoteResponse" };
+                write!(f, "{kind} {term:?} {}", if *vote_granted { "granted" } else { "rejected" })
             }
-            Self::AppendEntries { term, previous: (index, of), entries, commit, round } => {
-                write!(f, "AppendEntries {term:?} r{round} after {index:?}@{of:?} {entries:?}")?;
-                write!(f, " commit {commit:?}")
+            Self::AppendEntries(AppendEntries {
+                term,
+                prev_log,
+                entries,
+                leader_commit,
+                round,
+            }) => {
+                write!(f, "AppendEntries {term:?} r{round} after {prev_log:?} {entries:?}")?;
+                write!(f, " commit {leader_commit:?}")
             }
-            Self::Appended { term, round, outcome: Ok(matched) } => {
-                write!(f, "Appended {term:?} r{round} to {matched:?}")
+            Self::AppendEntriesResponse(AppendEntriesResponse {
+                term,
+                round,
+                outcome: Ok(matched),
+            }) => {
+                write!(f, "AppendEntriesResponse {term:?} r{round} to {matched:?}")
             }
-            Self::Appended { term, round, outcome: Err(mismatch) } => {
-                write!(f, "Appended {term:?} r{round} not: {mismatch:?}")
+            Self::AppendEntriesResponse(AppendEntriesResponse {
+                term,
+                round,
+                outcome: Err(mismatch),
+            }) => {
+                write!(f, "AppendEntriesResponse {term:?} r{round} rejected: {mismatch:?}")
             }
-            Self::InstallSnapshot { term, last: (index, of), number, piece: _, done } => {
+            Self::InstallSnapshot(InstallSnapshot {
+                term,
+                last_included,
+                chunk_index,
+                chunk: _,
+                done,
+            }) => {
                 let end = if *done { ", the last" } else { "" };
-                write!(f, "InstallSnapshot {term:?} {index:?}@{of:?} piece {number}{end}")
+                write!(f, "InstallSnapshot {term:?} {last_included:?} chunk {chunk_index}{end}")
             }
-            Self::Installing { term, last, wanted } => {
-                write!(f, "Installing {term:?} {last:?} wants {wanted}")
+            Self::InstallSnapshotResponse(InstallSnapshotResponse {
+                term,
+                last_included_index,
+                next_chunk,
+            }) => {
+                write!(
+                    f,
+                    "InstallSnapshotResponse {term:?} {last_included_index:?} next chunk {next_chunk}"
+                )
             }
             Self::TimeoutNow { term } => write!(f, "TimeoutNow {term:?}"),
             Self::Propose(term, request_id, command) => {
                 write!(f, "Propose {term:?} {request_id:?} {:?}", command.action)
             }
-            Self::Proposed(request_id, outcome) => write!(f, "Proposed {request_id:?} {outcome:?}"),
-            Self::ReadIndex(request_id) => write!(f, "ReadIndex {request_id:?}"),
-            Self::Readable(request_id, outcome) => write!(f, "Readable {request_id:?} {outcome:?}"),
-            Self::Administer(request_id, change) => {
-                write!(f, "Administer {request_id:?} {change:?}")
+            Self::ProposeResponse(request_id, outcome) => {
+                write!(f, "ProposeResponse {request_id:?} {outcome:?}")
             }
-            Self::Administered(request_id, outcome) => {
-                write!(f, "Administered {request_id:?} {outcome:?}")
+            Self::ReadIndex(request_id) => write!(f, "ReadIndex {request_id:?}"),
+            Self::ReadIndexResponse(request_id, outcome) => {
+                write!(f, "ReadIndexResponse {request_id:?} {outcome:?}")
+            }
+            Self::ConfChange(request_id, change) => {
+                write!(f, "ConfChange {request_id:?} {change:?}")
+            }
+            Self::ConfChangeResponse(request_id, outcome) => {
+                write!(f, "ConfChangeResponse {request_id:?} {outcome:?}")
             }
         }
     }
@@ -148,13 +181,13 @@ impl Debug for Event {
         let cause = if self.expired { " expired" } else { "" };
         match &self.item {
             Some(item) => write!(f, "{:?}={:?}", Text(&self.key), item),
-            None => write!(f, "{:?} gone{cause} at {:?}", Text(&self.key), self.version),
+            None => write!(f, "{:?} deleted{cause} at {:?}", Text(&self.key), self.version),
         }
     }
 }
 
 impl Debug for crate::log::Log {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "log {:?}..={:?}", self.first(), self.last().0)
+        write!(f, "log {:?}..={:?}", self.first(), self.last().index)
     }
 }

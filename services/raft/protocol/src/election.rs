@@ -6,9 +6,10 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox};
 use rand::Rng as _;
 
-use crate::replication::Leader;
+use crate::leader::Leader;
 use crate::{
-    Index, Message, Notification, Occurrence, Payload, Raft, Record, Refusal, Role, Term, Timer,
+    ElectionTimer, Error, Message, Notification, Payload, Raft, Record, RequestVote,
+    RequestVoteResponse, Role, ServerEvent, Term, Timer,
 };
 
 /// The terms without a committed entry after which the election timeout grows. Fewer are usual, for
@@ -17,25 +18,25 @@ const FAILED_TERMS: u64 = 2;
 
 impl Raft {
     pub(crate) fn reset_election_timeout(&mut self, out: &mut Outbox<Self>) {
-        self.election_timeout = self.random.random_range(self.config.election.clone());
+        self.election_timeout = self.random.random_range(self.config.election_timeout.clone());
         self.restart_election_timer(out);
     }
 
     pub(crate) fn restart_election_timer(&mut self, out: &mut Outbox<Self>) {
-        self.arm_election_timer(self.election_timeout * self.patience(), out);
+        self.arm_election_timer(self.election_timeout * self.backoff_factor(), out);
     }
 
-    /// The factor by which timeouts are longer than configured. If disks, processors or the network
-    /// are slower than the timeouts, every vote arrives too late. Each further term without a
-    /// committed entry therefore doubles them.
-    pub(crate) fn patience(&self) -> u32 {
-        let failed = self.term.0.saturating_sub(self.working_term.0);
+    /// The factor by which timeouts are longer than configured. If disks, CPUs or the network are
+    /// slower than the timeouts, every vote arrives too late. Each further term without a committed
+    /// entry therefore doubles the timeouts.
+    pub(crate) fn backoff_factor(&self) -> u32 {
+        let failed = self.current_term.0.saturating_sub(self.last_stable_term.0);
         let doublings = failed.saturating_sub(FAILED_TERMS);
         1 << doublings.min(self.config.election_doublings.into())
     }
 
     pub(crate) fn arm_election_timer(&mut self, period: Duration, out: &mut Outbox<Self>) {
-        self.timer = (self.now, period);
+        self.election_timer = ElectionTimer { armed_at: self.now, period };
         out.arm(Timer::Election, period);
     }
 
@@ -51,87 +52,109 @@ impl Raft {
             return;
         }
         self.role = Role::PreCandidate(BTreeSet::from([self.config.me]));
-        let term = Term(self.term.0 + 1);
-        self.request_votes(term, (true, false), out);
+        let (term, last_log) = (Term(self.current_term.0 + 1), self.log.last());
+        self.request_votes(RequestVote { term, last_log, pre_vote: true, transfer: false }, out);
         self.count_votes(out);
     }
 
     fn start_election(&mut self, transfer: bool, out: &mut Outbox<Self>) {
         self.set_leader(None, out);
-        self.term = Term(self.term.0 + 1);
-        self.vote = Some(self.config.me);
+        self.current_term = Term(self.current_term.0 + 1);
+        self.voted_for = Some(self.config.me);
         self.role = Role::Candidate(BTreeSet::from([self.config.me]));
-        out.persist(Record::Ballot(self.term, self.vote));
-        out.notify(Notification::Occurred(Occurrence::Stood(self.term)));
+        out.persist(Record::HardState(self.current_term, self.voted_for));
+        out.notify(Notification::Event(ServerEvent::BecameCandidate(self.current_term)));
         self.reset_election_timeout(out);
-        self.request_votes(self.term, (false, transfer), out);
+        let (term, last_log) = (self.current_term, self.log.last());
+        self.request_votes(RequestVote { term, last_log, pre_vote: false, transfer }, out);
         self.count_votes(out);
     }
 
-    fn request_votes(&self, term: Term, (pre, transfer): (bool, bool), out: &mut Outbox<Self>) {
-        let last = self.log.last();
+    fn request_votes(&self, request: RequestVote, out: &mut Outbox<Self>) {
         for peer in self.other_voters() {
-            out.send(peer, Message::RequestVote { term, last, pre, transfer });
+            out.send(peer, Message::RequestVote(request));
         }
     }
 
     /// Whether this server knows of a live leader, so that it rejects votes for others (4.2.3).
     fn has_live_leader(&self) -> bool {
-        let least = *self.config.election.start();
-        let recent = self.last_heard.is_some_and(|at| self.now.saturating_sub(at) < least);
-        matches!(self.role, Role::Leader(_)) || recent && !self.leader_gone
+        let min_timeout = *self.config.election_timeout.start();
+        let recent = self.last_heard.is_some_and(|at| self.now.saturating_sub(at) < min_timeout);
+        matches!(self.role, Role::Leader(_)) || recent && !self.leader_disconnected
     }
 
     pub(crate) fn on_request_vote(
         &mut self,
         from: NodeId,
-        (term, last): (Term, (Index, Term)),
-        (pre, transfer): (bool, bool),
+        request: RequestVote,
         out: &mut Outbox<Self>,
     ) {
+        let RequestVote { term, last_log, pre_vote, transfer } = request;
         if !transfer && self.has_live_leader() {
-            return out.send(from, Message::Vote { term: self.term, granted: false, pre });
+            return out.send(
+                from,
+                Message::RequestVoteResponse(RequestVoteResponse {
+                    term: self.current_term,
+                    vote_granted: false,
+                    pre_vote,
+                }),
+            );
         }
-        let (last_index, last_term) = self.log.last();
-        let up_to_date = (last_term, last_index) <= (last.1, last.0);
-        if pre {
-            let granted = self.term < term && up_to_date;
-            let term = if granted { term } else { self.term };
-            return out.send(from, Message::Vote { term, granted, pre });
+        let own = self.log.last();
+        // The election restriction (3.6.1).
+        let up_to_date = (own.term, own.index) <= (last_log.term, last_log.index);
+        if pre_vote {
+            let vote_granted = self.current_term < term && up_to_date;
+            let term = if vote_granted { term } else { self.current_term };
+            return out.send(
+                from,
+                Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }),
+            );
         }
-        if self.term < term {
+        if self.current_term < term {
             self.become_follower(term, None, out);
         }
-        let free = self.vote.is_none_or(|vote| vote == from);
-        let granted = self.term == term && free && up_to_date;
-        if granted {
-            if self.vote.is_none() {
-                self.vote = Some(from);
-                out.persist(Record::Ballot(self.term, self.vote));
+        let may_vote = self.voted_for.is_none_or(|vote| vote == from);
+        let vote_granted = self.current_term == term && may_vote && up_to_date;
+        if vote_granted {
+            if self.voted_for.is_none() {
+                self.voted_for = Some(from);
+                out.persist(Record::HardState(self.current_term, self.voted_for));
             }
             self.restart_election_timer(out);
         }
-        out.send(from, Message::Vote { term: self.term, granted, pre });
+        out.send(
+            from,
+            Message::RequestVoteResponse(RequestVoteResponse {
+                term: self.current_term,
+                vote_granted,
+                pre_vote,
+            }),
+        );
     }
 
-    pub(crate) fn on_vote(
+    pub(crate) fn on_request_vote_response(
         &mut self,
         from: NodeId,
-        term: Term,
-        (granted, pre): (bool, bool),
+        response: RequestVoteResponse,
         out: &mut Outbox<Self>,
     ) {
+        let RequestVoteResponse { term, vote_granted, pre_vote } = response;
         match &mut self.role {
-            Role::PreCandidate(votes) if pre && granted && term.0 == self.term.0 + 1 => {
+            Role::PreCandidate(votes)
+                if pre_vote && vote_granted && term.0 == self.current_term.0 + 1 =>
+            {
                 votes.insert(from);
                 self.count_votes(out);
             }
-            Role::Candidate(votes) if !pre && granted && term == self.term => {
+            Role::Candidate(votes) if !pre_vote && vote_granted && term == self.current_term => {
                 votes.insert(from);
                 self.count_votes(out);
             }
-            // A granted pre-vote contains the requested term, which nobody has entered yet.
-            _ if self.term < term && !(pre && granted) => self.become_follower(term, None, out),
+            // A granted pre-vote contains the requested term, which no server has entered yet.
+            _ if self.current_term < term && !(pre_vote && vote_granted) => {
+                self.become_follower(term, None, out)
+            }
             Role::Follower | Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => (),
         }
     }
@@ -148,10 +171,10 @@ impl Raft {
         out.disarm(Timer::Election);
         self.role = Role::Leader(Box::new(Leader::new(self)));
         self.set_leader(Some(self.config.me), out);
-        out.notify(Notification::Occurred(Occurrence::Won(self.term)));
+        out.notify(Notification::Event(ServerEvent::BecameLeader(self.current_term)));
         self.track_members();
         // Committing an entry of its own term reveals the commit index (3.6.2, 6.4).
-        self.append(Payload::Nothing, None, out);
+        self.append(Payload::Noop, None, out);
         self.send_heartbeats(out);
     }
 
@@ -162,11 +185,11 @@ impl Raft {
         leader: Option<NodeId>,
         out: &mut Outbox<Self>,
     ) {
-        assert!(self.term <= term, "terms never fall");
-        if self.term < term {
-            self.term = term;
-            self.vote = None;
-            out.persist(Record::Ballot(term, None));
+        assert!(self.current_term <= term, "terms never decrease");
+        if self.current_term < term {
+            self.current_term = term;
+            self.voted_for = None;
+            out.persist(Record::HardState(term, None));
         }
         if let Role::Leader(_) = self.role {
             self.step_down(out);
@@ -186,14 +209,14 @@ impl Raft {
         for timer in [Timer::Heartbeat, Timer::Commit, Timer::Expiry] {
             out.disarm(timer);
         }
-        out.notify(Notification::Occurred(Occurrence::SteppedDown(self.term)));
+        out.notify(Notification::Event(ServerEvent::SteppedDown(self.current_term)));
         // Unsent entries can be removed, so their commands had no effect.
         let unsent = self.log.slice(leader.flushed.next(), usize::MAX, usize::MAX);
         self.truncate(leader.flushed.next());
-        out.notify(Notification::Configured(self.configuration().clone()));
+        out.notify(Notification::ConfigurationChanged(self.configuration().clone()));
         for entry in unsent {
-            if let Some(origin) = self.waiting.remove(&(entry.term, entry.index)) {
-                self.reject(origin, Refusal::NotLeader(None), out);
+            if let Some(origin) = self.pending.remove(&(entry.term, entry.index)) {
+                self.reject(origin, Error::NotLeader(None), out);
             }
         }
         self.reject_reads(*leader, out);
@@ -201,26 +224,29 @@ impl Raft {
 
     /// Updates the known leader, and fails the requests that were forwarded to the old one.
     pub(crate) fn set_leader(&mut self, leader: Option<NodeId>, out: &mut Outbox<Self>) {
-        self.leader_gone = false;
+        self.leader_disconnected = false;
         if leader == self.leader {
             return;
         }
         let before = std::mem::replace(&mut self.leader, leader);
         self.fail_forwarded(out);
         if leader.is_none() && before != Some(self.config.me) {
-            out.notify(Notification::Occurred(Occurrence::Bereft(self.term)));
+            out.notify(Notification::Event(ServerEvent::LostLeader(self.current_term)));
         }
         if let Some(leader) = leader {
             self.complete_transfer(leader, out);
             if leader != self.config.me {
-                out.notify(Notification::Occurred(Occurrence::Followed(leader, self.term)));
+                out.notify(Notification::Event(ServerEvent::BecameFollower(
+                    leader,
+                    self.current_term,
+                )));
             }
         }
     }
 
     /// The leader transfers leadership to this server (3.10).
     pub(crate) fn on_timeout_now(&mut self, from: NodeId, term: Term, out: &mut Outbox<Self>) {
-        if term == self.term && self.leader == Some(from) && self.is_voter(self.config.me) {
+        if term == self.current_term && self.leader == Some(from) && self.is_voter(self.config.me) {
             self.start_election(true, out);
         }
     }

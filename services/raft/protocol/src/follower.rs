@@ -4,31 +4,42 @@ use std::sync::Arc;
 
 use protocol::{NodeId, Outbox};
 
-use crate::{Entry, Index, Message, Mismatch, Notification, Payload, Raft, Record, Role, Term};
+use crate::{
+    AppendEntries, AppendEntriesResponse, Entry, EntryId, Index, Message, Mismatch, Notification,
+    Payload, Raft, Record, Role, Term,
+};
 
 impl Raft {
-    /// Returns false if the message must be ignored. Tells an outdated leader the current term.
+    /// Returns false if the message must be ignored. Sends the current term to a stale leader.
     pub(crate) fn accept_leader(
         &mut self,
         from: NodeId,
         term: Term,
         out: &mut Outbox<Self>,
     ) -> bool {
-        if term < self.term {
-            let nowhere = Mismatch { previous: Index(0), term: None, first: Index(1) };
-            let answer = Message::Appended { term: self.term, round: 0, outcome: Err(nowhere) };
-            out.send(from, answer);
+        if term < self.current_term {
+            let stale_term = Mismatch {
+                prev_log_index: Index(0),
+                conflict_term: None,
+                conflict_index: Index(1),
+            };
+            let response = Message::AppendEntriesResponse(AppendEntriesResponse {
+                term: self.current_term,
+                round: 0,
+                outcome: Err(stale_term),
+            });
+            out.send(from, response);
             return false;
         }
         match self.role {
-            Role::Leader(_) if term == self.term => {
+            Role::Leader(_) if term == self.current_term => {
                 // A term has one leader, so this message is forged or corrupt.
                 self.ignored += 1;
                 return false;
             }
-            Role::Follower if term == self.term && self.leader == Some(from) => {
+            Role::Follower if term == self.current_term && self.leader == Some(from) => {
                 self.last_heard = Some(self.now);
-                self.leader_gone = false;
+                self.leader_disconnected = false;
                 self.restart_election_timer(out);
             }
             Role::Follower | Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => {
@@ -41,47 +52,54 @@ impl Raft {
     pub(crate) fn on_append_entries(
         &mut self,
         from: NodeId,
-        (term, commit, round): (Term, Index, u64),
-        (previous, entries): ((Index, Term), Vec<Arc<Entry>>),
+        request: AppendEntries,
         out: &mut Outbox<Self>,
     ) {
-        if !is_consecutive(previous, &entries, term) {
+        let AppendEntries { term, prev_log, entries, leader_commit, round } = request;
+        if !is_consecutive(prev_log, &entries, term) {
             self.ignored += 1;
             return;
         }
         if !self.accept_leader(from, term, out) {
             return;
         }
-        let outcome = match self.mismatch(previous) {
+        let outcome = match self.mismatch(prev_log) {
             Some(mismatch) => Err(mismatch),
             None => match self.append_missing(&entries, out) {
-                Some(()) => Ok(Index(previous.0.0 + entries.len() as u64)),
+                Some(()) => Ok(Index(prev_log.index.0 + entries.len() as u64)),
                 None => return,
             },
         };
-        if let Ok(matched) = outcome {
-            let known = commit.min(matched);
-            if self.commit < known {
-                self.commit = known;
+        if let Ok(match_index) = outcome {
+            let known = leader_commit.min(match_index);
+            if self.commit_index < known {
+                self.commit_index = known;
                 self.apply(out);
             }
         }
-        out.send(from, Message::Appended { term: self.term, round, outcome });
+        out.send(
+            from,
+            Message::AppendEntriesResponse(AppendEntriesResponse {
+                term: self.current_term,
+                round,
+                outcome,
+            }),
+        );
         self.retry_read_index(out);
     }
 
     /// Returns where the log differs from the leader's at this entry; none if it matches.
-    fn mismatch(&self, (index, term): (Index, Term)) -> Option<Mismatch> {
+    fn mismatch(&self, EntryId { index, term }: EntryId) -> Option<Mismatch> {
         // Applied entries are committed, so the leader has them too.
-        if index <= self.applied || self.log.term(index) == Some(term) {
+        if index <= self.last_applied || self.log.term(index) == Some(term) {
             return None;
         }
         let own = self.log.term(index);
         let first = match own {
-            Some(_) => self.log.first_of_term_at(index).max(self.applied.next()),
-            None => self.log.last().0.next(),
+            Some(_) => self.log.first_of_term_at(index).max(self.last_applied.next()),
+            None => self.log.last().index.next(),
         };
-        Some(Mismatch { previous: index, term: own, first })
+        Some(Mismatch { prev_log_index: index, conflict_term: own, conflict_index: first })
     }
 
     /// Returns none without a change if the entries contradict applied ones.
@@ -89,43 +107,43 @@ impl Raft {
         let known = |entry: &Arc<Entry>| {
             entry.index < self.log.first() || self.log.term(entry.index) == Some(entry.term)
         };
-        let beyond = entries.iter().position(|entry| !known(entry)).unwrap_or(entries.len());
-        let fresh = &entries[beyond..];
-        let Some(entry) = fresh.first() else { return Some(()) };
+        let first_new = entries.iter().position(|entry| !known(entry)).unwrap_or(entries.len());
+        let new_entries = &entries[first_new..];
+        let Some(entry) = new_entries.first() else { return Some(()) };
         let before = entry.index.previous();
         let earlier = |known: &Arc<Entry>| entry.time < known.time;
-        let falls = self.log.term(before).is_none_or(|term| entry.term < term)
+        let goes_backwards = self.log.term(before).is_none_or(|term| entry.term < term)
             || self.log.get(before).is_some_and(earlier);
-        if entry.index <= self.applied || falls {
+        if entry.index <= self.last_applied || goes_backwards {
             self.ignored += 1;
             return None;
         }
-        if entry.index <= self.log.last().0 {
+        if entry.index <= self.log.last().index {
             self.truncate(entry.index);
-            out.notify(Notification::Configured(self.configuration().clone()));
+            out.notify(Notification::ConfigurationChanged(self.configuration().clone()));
         }
-        let mut configured = false;
-        for entry in fresh {
-            configured |= matches!(entry.payload, Payload::Configuration(_));
+        let mut has_configuration = false;
+        for entry in new_entries {
+            has_configuration |= matches!(entry.payload, Payload::Configuration(_));
             self.push(entry.clone());
         }
-        out.persist(Record::Append(fresh.to_vec()));
-        if configured {
-            out.notify(Notification::Configured(self.configuration().clone()));
+        out.persist(Record::Append(new_entries.to_vec()));
+        if has_configuration {
+            out.notify(Notification::ConfigurationChanged(self.configuration().clone()));
         }
         Some(())
     }
 }
 
 /// Whether the indexes, terms and times of the entries are in order.
-fn is_consecutive(previous: (Index, Term), entries: &[Arc<Entry>], term: Term) -> bool {
-    let (mut index, mut of, mut time) = (previous.0, previous.1, crate::Time(0));
+fn is_consecutive(prev_log: EntryId, entries: &[Arc<Entry>], term: Term) -> bool {
+    let (mut index, mut prev_term, mut time) = (prev_log.index, prev_log.term, crate::Time(0));
     entries.iter().all(|entry| {
         let follows = entry.index.0.checked_sub(1) == Some(index.0)
-            && of <= entry.term
+            && prev_term <= entry.term
             && entry.term <= term
             && time <= entry.time;
-        (index, of, time) = (entry.index, entry.term, entry.time);
+        (index, prev_term, time) = (entry.index, entry.term, entry.time);
         follows
     })
 }

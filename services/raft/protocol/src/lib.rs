@@ -1,16 +1,19 @@
 //! Raft as a pure state machine, and the replicated store that it feeds.
 //!
-//! Read it next to Ongaro's dissertation ("Consensus: Bridging Theory and Practice", 2014); the
-//! section numbers refer to it. [`Raft`] is one server:
+//! The algorithm is from Ongaro and Ousterhout, "In Search of an Understandable Consensus
+//! Algorithm" (2014), and the fields have the names of its Figure 2. Section numbers refer to
+//! Ongaro's dissertation, "Consensus: Bridging Theory and Practice" (2014), unless they name the
+//! paper. [`Raft`] is one server:
 //!
 //! | topic | file | section |
 //! |---|---|---|
+//! | the RPCs and their responses | `message.rs` | figure 3.1 |
 //! | elections, pre-vote | `election.rs` | 3.4, 9.6 |
-//! | the leader's log, check quorum | `replication.rs`, `progress.rs` | 3.5, 6.2, 10.2 |
-//! | the follower's log | `following.rs` | 3.5 |
-//! | commands, responses, limits | `proposing.rs` | 6.3 |
-//! | linearizable reads: read index, leases | `reading.rs` | 6.4 |
-//! | snapshots, compaction | `snapshot.rs` | 5 |
+//! | the leader's log, check quorum | `leader.rs`, `replication.rs`, `progress.rs` | 3.5, 6.2, 10.2 |
+//! | the follower's log | `follower.rs` | 3.5 |
+//! | commands, responses, limits | `proposal.rs` | 6.3 |
+//! | linearizable reads: read index, leases | `read_index.rs` | 6.4 |
+//! | snapshots, compaction | `snapshot.rs`, `snapshot_transfer.rs` | 5 |
 //! | membership changes, learners, leadership transfer | `membership.rs` | 4, 3.10 |
 //! | the store, leases, sessions, history | `store.rs` | 6.3 |
 //!
@@ -21,18 +24,18 @@
 //! - A term has at most one leader.
 //! - An acknowledged command is never lost.
 //! - All nodes apply the same entries in the same order.
-//! - Reads and commands are linearizable: a read reflects every command that was answered before.
+//! - Reads and commands are linearizable: a read reflects every command that completed before.
 //!
-//! The protocol never waits for the disk. The order of its effects says what must be durable
+//! The protocol never waits for the disk. The order of its effects defines what must be durable
 //! before a message is sent.
 //!
 //! # Limits of the guarantees
 //!
 //! - A node that lost its records must be removed from the cluster and added again.
 //! - With [`Config::lease_reads`], reads are only linearizable if the clocks are good enough.
-//! - A [`Request::Peek`] may return stale data.
+//! - A [`Request::StaleRead`] may return stale data.
 //! - Messages are not authenticated here, so a forged message has the effect of a real one. Only
-//!   a term that jumps by more than [`TERM_LEAP_LIMIT`] is recognised as forged and ignored.
+//!   a term that jumps by more than [`TERM_JUMP_LIMIT`] is recognised as forged and ignored.
 //!
 //! # Verification
 //!
@@ -42,22 +45,29 @@
 //!
 //! There is no model for a model checker such as stateright: a model small enough to check omits
 //! what the bugs found here were about, such as membership changes during a partition, reordered
-//! snapshot pieces, clocks and leases.
+//! snapshot chunks, clocks and leases.
 
+mod configuration;
+mod debug;
 mod election;
-mod following;
-pub mod linear;
+mod entry;
+mod error;
+mod follower;
+mod interface;
+mod leader;
+pub mod linearizability;
 mod log;
 mod membership;
+mod message;
 mod progress;
-mod proposing;
-mod reading;
+mod proposal;
+mod read_index;
 mod replication;
-mod show;
 mod snapshot;
+mod snapshot_transfer;
 pub mod store;
+mod types;
 mod view;
-mod vocabulary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -68,38 +78,44 @@ use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
+pub use self::configuration::{ConfChange, Configuration, Member, MemberRole};
+pub use self::entry::{Entry, Payload};
+pub use self::error::Error;
+pub use self::interface::{Notification, Record, Request, Route, ServerEvent, Snapshot, Timer};
+use self::leader::{Leader, ReadOrigin};
 use self::log::Log;
 use self::membership::Transfer;
-use self::proposing::{Forwarded, INCARNATION_SHIFT, Origin};
-use self::reading::{ForwardedReads, ReadOrigin};
-use self::replication::Leader;
-use self::snapshot::IncomingSnapshot;
-use self::store::Store;
-pub use self::view::{ElectionView, MemberView, Stats, View};
-pub use self::vocabulary::{
-    Change, Configuration, Entry, Index, Member, Message, Mismatch, Notification, Occurrence,
-    Payload, Piece, Record, Refusal, Request, Route, Snapshot, Standing, Term, Time, Timer,
+pub use self::message::{
+    AppendEntries, AppendEntriesResponse, InstallSnapshot, InstallSnapshotResponse, Message,
+    Mismatch, RequestVote, RequestVoteResponse, SnapshotChunk,
 };
+use self::proposal::{Forwarded, INCARNATION_SHIFT, Origin};
+use self::read_index::ForwardedReads;
+use self::snapshot_transfer::IncomingSnapshot;
+use self::store::Store;
+pub use self::types::{EntryId, Index, Term, Time};
+pub use self::view::{ElectionView, MemberView, Stats, View};
 
-/// The largest jump of a term in one message, which takes twenty years of constant elections.
-pub const TERM_LEAP_LIMIT: u64 = 1 << 32;
+/// The largest accepted increase of the term in one message. It equals twenty years of constant
+/// elections.
+pub const TERM_JUMP_LIMIT: u64 = 1 << 32;
 /// The maximum number of members of a cluster.
 pub const MEMBERS_LIMIT: usize = 32;
 
-/// The configuration of one server.
+/// The settings of one server.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The identity of this server.
+    /// The id of this server.
     pub me: NodeId,
     /// The range of the random election timeout (150 to 300 ms in the dissertation).
-    pub election: RangeInclusive<Duration>,
-    /// How often the election timeout doubles at most while elections fail.
+    pub election_timeout: RangeInclusive<Duration>,
+    /// The maximum number of times that the election timeout doubles while elections fail.
     pub election_doublings: u32,
     /// The interval between heartbeats (50 ms in the dissertation).
-    pub heartbeat: Duration,
-    /// Whether a leader answers reads locally while its lease lasts, without a round of heartbeats.
-    /// Reads may be stale unless all members enable this, use the same `election` range, and have
-    /// clocks whose speeds differ by at most a tenth.
+    pub heartbeat_interval: Duration,
+    /// Whether a leader serves reads locally while its lease lasts, without a round of heartbeats.
+    /// Reads may be stale unless all members enable this, use the same `election_timeout` range,
+    /// and have clocks whose speeds differ by at most a tenth.
     pub lease_reads: bool,
     /// The size of keys and values, in bytes, above which puts are rejected.
     pub store_bytes: u64,
@@ -110,26 +126,26 @@ pub struct Config {
     /// The maximum size of the entries in one message, in bytes. A single entry may be larger.
     pub message_bytes: usize,
     /// The maximum size of unacknowledged entries sent to one member, in bytes.
-    pub flight_bytes: usize,
+    pub in_flight_bytes: usize,
     /// The maximum number of pending requests at this server; further requests are rejected.
-    pub waiting_limit: usize,
+    pub pending_limit: usize,
 }
 
 impl Config {
     /// The timeouts of the dissertation, and limits for a small machine.
-    pub fn of(me: NodeId) -> Self {
+    pub fn new(me: NodeId) -> Self {
         Self {
             me,
-            election: Duration::from_millis(150)..=Duration::from_millis(300),
+            election_timeout: Duration::from_millis(150)..=Duration::from_millis(300),
             election_doublings: 4,
-            heartbeat: Duration::from_millis(50),
+            heartbeat_interval: Duration::from_millis(50),
             lease_reads: false,
             store_bytes: 256 << 20,
             log_bytes: 64 << 20,
             uncommitted_bytes: 16 << 20,
             message_bytes: 1 << 20,
-            flight_bytes: 8 << 20,
-            waiting_limit: 10_000,
+            in_flight_bytes: 8 << 20,
+            pending_limit: 10_000,
         }
     }
 }
@@ -142,22 +158,29 @@ enum Role {
     Leader(Box<Leader>),
 }
 
+/// When the election timer was last armed, and for how long.
+#[derive(Clone, Copy, Debug, Default)]
+struct ElectionTimer {
+    armed_at: Duration,
+    period: Duration,
+}
+
 /// One Raft server.
 #[derive(Debug)]
 pub struct Raft {
     config: Config,
     random: StdRng,
 
-    // Durable state, rebuilt from the records.
-    term: Term,
-    vote: Option<NodeId>,
+    // Persistent state (Figure 2 of the paper), rebuilt from the records.
+    current_term: Term,
+    voted_for: Option<NodeId>,
     log: Log,
     /// The last entry that the latest snapshot contains.
-    snapshot: Index,
+    snapshot_index: Index,
 
     // Volatile state, derived from the committed part of the log.
-    commit: Index,
-    applied: Index,
+    commit_index: Index,
+    last_applied: Index,
     store: Store,
     /// Configurations and the entries that introduced them. The first is the applied one; the
     /// others may still be overwritten. The last one is in effect, committed or not (4.1).
@@ -165,24 +188,25 @@ pub struct Raft {
 
     role: Role,
     leader: Option<NodeId>,
-    /// When a leader was last heard; with lease reads, initially the start of this server.
+    /// When the last message of a leader arrived; with lease reads, initially the start of this
+    /// server.
     last_heard: Option<Duration>,
     /// Whether the connection to the leader broke.
-    leader_gone: bool,
+    leader_disconnected: bool,
     /// The latest term with a committed entry, or the term in which this server started.
-    working_term: Term,
+    last_stable_term: Term,
     election_timeout: Duration,
-    timer: (Duration, Duration),
+    election_timer: ElectionTimer,
     flush_armed: bool,
     incoming: Option<IncomingSnapshot>,
 
     /// The callers of entries that are not applied yet, even if the entry was truncated from this
     /// log. Another server may still have the entry and commit it, until an entry of a later term
     /// is committed (figure 3.7).
-    waiting: BTreeMap<(Term, Index), Origin>,
-    /// Requests forwarded to the leader, by the ticket sent to it.
+    pending: BTreeMap<(Term, Index), Origin>,
+    /// Requests forwarded to the leader, by the request id sent to it.
     forwarded: BTreeMap<RequestId, Forwarded>,
-    serial: u64,
+    last_request_id: u64,
     reads: ForwardedReads,
     transfer: Option<Transfer>,
     ignored: u64,
@@ -191,39 +215,38 @@ pub struct Raft {
 }
 
 impl Raft {
-    /// Creates a server from its durable records, oldest first. `founders` are the initial members
-    /// of the cluster and must be the same on each of them; the configuration is empty for a server
-    /// that joins later.
+    /// Creates a server from its durable records, oldest first. `initial_members` must be the same
+    /// on each initial member of the cluster. It is empty for a server that joins later.
     pub fn new(
         config: Config,
-        founders: Configuration,
+        initial_members: Configuration,
         records: Vec<Record>,
         mut random: StdRng,
     ) -> Self {
-        let serial = u64::from(random.random::<u32>()) << INCARNATION_SHIFT;
+        let last_request_id = u64::from(random.random::<u32>()) << INCARNATION_SHIFT;
         let mut raft = Self {
             config,
             random,
-            term: Term(0),
-            vote: None,
+            current_term: Term(0),
+            voted_for: None,
             log: Log::default(),
-            snapshot: Index(0),
-            commit: Index(0),
-            applied: Index(0),
+            snapshot_index: Index(0),
+            commit_index: Index(0),
+            last_applied: Index(0),
             store: Store::default(),
-            configurations: vec![(Index(0), Arc::new(founders))],
+            configurations: vec![(Index(0), Arc::new(initial_members))],
             role: Role::Follower,
             leader: None,
             last_heard: None,
-            leader_gone: false,
-            working_term: Term(0),
+            leader_disconnected: false,
+            last_stable_term: Term(0),
             election_timeout: Duration::ZERO,
-            timer: (Duration::ZERO, Duration::ZERO),
+            election_timer: ElectionTimer::default(),
             flush_armed: false,
             incoming: None,
-            waiting: BTreeMap::new(),
+            pending: BTreeMap::new(),
             forwarded: BTreeMap::new(),
-            serial,
+            last_request_id,
             reads: ForwardedReads::default(),
             transfer: None,
             ignored: 0,
@@ -237,7 +260,7 @@ impl Raft {
 
     fn replay(&mut self, record: Record) {
         match record {
-            Record::Ballot(term, vote) => (self.term, self.vote) = (term, vote),
+            Record::HardState(term, vote) => (self.current_term, self.voted_for) = (term, vote),
             Record::Append(entries) => {
                 // A record may contain entries that a later snapshot already replaced.
                 let first = self.log.first();
@@ -263,61 +286,60 @@ impl Raft {
     }
 
     fn truncate(&mut self, from: Index) {
-        assert!(self.applied < from, "applied entries are never removed");
+        assert!(self.last_applied < from, "applied entries are never removed");
         self.log.truncate(from);
         self.configurations.retain(|(index, _)| *index < from);
     }
 
     fn start(&mut self, out: &mut Outbox<Self>) {
-        self.working_term = self.term;
+        self.last_stable_term = self.current_term;
         if self.config.lease_reads {
             // It may have acknowledged a leader's lease before the restart.
             self.last_heard = Some(self.now);
         }
-        out.notify(Notification::Configured(self.configuration().clone()));
+        out.notify(Notification::ConfigurationChanged(self.configuration().clone()));
         self.reset_election_timeout(out);
     }
 
     fn on_message(&mut self, from: NodeId, message: Message, out: &mut Outbox<Self>) {
-        if message.term().is_some_and(|term| term.0 > self.term.0.saturating_add(TERM_LEAP_LIMIT)) {
+        if message
+            .term()
+            .is_some_and(|term| term.0 > self.current_term.0.saturating_add(TERM_JUMP_LIMIT))
+        {
             self.ignored += 1;
             return;
         }
         match message {
-            Message::RequestVote { term, last, pre, transfer } => {
-                self.on_request_vote(from, (term, last), (pre, transfer), out)
+            Message::RequestVote(request) => self.on_request_vote(from, request, out),
+            Message::RequestVoteResponse(response) => {
+                self.on_request_vote_response(from, response, out)
             }
-            Message::Vote { term, granted, pre } => self.on_vote(from, term, (granted, pre), out),
-            Message::AppendEntries { term, previous, entries, commit, round } => {
-                self.on_append_entries(from, (term, commit, round), (previous, entries), out)
+            Message::AppendEntries(request) => self.on_append_entries(from, request, out),
+            Message::AppendEntriesResponse(response) => {
+                self.on_append_entries_response(from, response, out)
             }
-            Message::Appended { term, round, outcome } => {
-                self.on_appended(from, (term, round), outcome, out)
-            }
-            Message::InstallSnapshot { term, last, number, piece, done } => {
-                self.on_install_snapshot(from, (term, last, number), (piece, done), out)
-            }
-            Message::Installing { term, last, wanted } => {
-                self.on_installing(from, (term, last, wanted), out)
+            Message::InstallSnapshot(request) => self.on_install_snapshot(from, request, out),
+            Message::InstallSnapshotResponse(response) => {
+                self.on_install_snapshot_response(from, response, out)
             }
             Message::TimeoutNow { term } => self.on_timeout_now(from, term, out),
             Message::Propose(term, request_id, command) => {
-                self.on_propose((from, request_id), term, command, out)
+                self.on_forwarded_proposal(from, request_id, term, command, out)
             }
-            Message::Proposed(request_id, outcome) => {
-                self.on_forwarded(from, request_id, outcome.map(Some), out)
+            Message::ProposeResponse(request_id, outcome) => {
+                self.on_forwarded_response(from, request_id, outcome.map(Some), out)
             }
             Message::ReadIndex(request_id) => {
                 self.wait_for_round(ReadOrigin::Remote(from, request_id), out)
             }
-            Message::Readable(request_id, outcome) => {
-                self.on_readable(from, request_id, outcome, out)
+            Message::ReadIndexResponse(request_id, outcome) => {
+                self.on_read_index_response(from, request_id, outcome, out)
             }
-            Message::Administer(request_id, change) => {
-                self.on_administer((from, request_id), change, out)
+            Message::ConfChange(request_id, change) => {
+                self.on_forwarded_conf_change(from, request_id, change, out)
             }
-            Message::Administered(request_id, outcome) => {
-                self.on_forwarded(from, request_id, outcome.map(|()| None), out)
+            Message::ConfChangeResponse(request_id, outcome) => {
+                self.on_forwarded_response(from, request_id, outcome.map(|()| None), out)
             }
         }
     }
@@ -328,16 +350,16 @@ impl Raft {
                 self.on_proposal(request_id, command, route, out)
             }
             Request::Read(request_id, query, route) => self.on_read(request_id, query, route, out),
-            Request::Peek(request_id, query) => self.answer_query(request_id, &query, out),
+            Request::StaleRead(request_id, query) => self.execute_query(request_id, &query, out),
             Request::History(request_id, after) => {
                 out.notify(Notification::History(
                     request_id,
                     self.store.history(after),
-                    self.applied,
+                    self.last_applied,
                 ));
             }
-            Request::Administer(request_id, change, route) => {
-                self.on_administration(request_id, change, route, out)
+            Request::ConfChange(request_id, change, route) => {
+                self.on_conf_change(request_id, change, route, out)
             }
             Request::Compact(request_id) => {
                 if self.can_compact() {
@@ -345,11 +367,11 @@ impl Raft {
                 }
                 out.notify(Notification::Done(request_id));
             }
-            Request::Forget(request_id) => self.cancel(request_id),
+            Request::Cancel(request_id) => self.cancel(request_id),
         }
     }
 
-    /// A leader sends again what may be lost; a follower starts an election soon.
+    /// A leader resends what may be lost; a follower starts an election soon.
     fn on_unreachable(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
         if let Some(progress) = self.progress(peer) {
             progress.restart_probe();
@@ -357,8 +379,9 @@ impl Raft {
             self.fail_forwarded(out);
             // A leader's lease stays valid even if its connection breaks.
             if !self.config.lease_reads && matches!(self.role, Role::Follower) {
-                self.leader_gone = true;
-                let soon = self.random.random_range(Duration::ZERO..=self.config.heartbeat);
+                self.leader_disconnected = true;
+                let soon =
+                    self.random.random_range(Duration::ZERO..=self.config.heartbeat_interval);
                 self.arm_election_timer(soon, out);
             }
         }

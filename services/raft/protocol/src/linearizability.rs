@@ -1,35 +1,35 @@
 //! Checks whether a history is linearizable: whether each operation can have taken effect at one
-//! moment between its call and its answer.
+//! instant between its invocation and its response.
 //!
-//! Record calls and answers in a [`History`] in the order in which they happen, then call
-//! [`check`](History::check). An operation without an answer may have taken effect once, at any
-//! time after its call, or never. A rejected operation had no effect.
+//! Record invocations and responses in a [`History`] in the order in which they happen, then call
+//! [`check`](History::check). An operation without a response may have taken effect once, at any
+//! time after its invocation, or never. A rejected operation had no effect.
 //!
 //! Supports put, delete and get of one key, with all conditions. All keys must be absent at first;
 //! leases, ranges and sessions are not supported. Each key is checked separately, which is
 //! sufficient (Herlihy and Wing 1990, locality). In addition, versions must be indexes of one log:
-//! an operation that starts after an answer has a higher version, for any keys. The search takes
+//! an operation that starts after a response has a higher version, for any keys. The search takes
 //! about linear time for a linearizable history. It may give up on a history with hundreds of
 //! unknown operations on one key, and then reports an error.
 
+mod explain;
 mod search;
-mod show;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use self::search::Stuck;
-use crate::store::{Action, Answer, Condition, Key, Value};
+use self::search::DeadEnd;
+use crate::store::{Action, Condition, Key, StoreResponse, Value};
 
-/// The most operations of a contradiction.
-const AROUND_LIMIT: usize = 16;
+/// The maximum number of operations in a violation.
+const VIOLATION_SIZE_LIMIT: usize = 16;
 
-/// The calls of all clients, and their answers.
+/// The invocations of all clients, and their responses.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     operations: Vec<Operation>,
-    /// The number of calls and answers so far, which orders them.
-    moments: u64,
+    /// The number of invocations and responses so far, which orders them.
+    clock: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ struct Operation {
     client: u64,
     key: Key,
     kind: OperationKind,
-    called: Moment,
+    invoked: Timestamp,
     outcome: Outcome,
 }
 
@@ -61,73 +61,73 @@ impl OperationKind {
 enum Outcome {
     Unknown,
     /// The operation was rejected and had no effect.
-    Nothing,
-    Answered(Moment, Answer),
+    Rejected,
+    Completed(Timestamp, StoreResponse),
 }
 
-/// The time of a call or answer. Only `place` matters; `at` is for error messages.
+/// The time of an invocation or a response. Only `order` matters; `at` is for error messages.
 #[derive(Clone, Copy, Debug)]
-struct Moment {
-    place: u64,
+struct Timestamp {
+    order: u64,
     at: Duration,
 }
 
-/// Identifies an operation: its place in the order of the calls, starting at 0.
+/// Identifies an operation: its position in the order of the invocations, starting at 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OperationId(pub usize);
 
 /// The number of operations in a linearizable history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Operations with an answer.
-    pub answered: usize,
+    /// Operations with a response.
+    pub completed: usize,
     /// Operations that may have taken effect.
     pub unknown: usize,
     /// Unknown operations that must have taken effect.
-    pub surfaced: usize,
+    pub took_effect: usize,
 }
 
 /// Why a history is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Contradiction {
-    /// Explains the contradiction, and lists the operations around it.
+pub struct Violation {
+    /// Explains the violation, and lists the operations around it.
     pub explanation: String,
-    /// Whether it is certain. Otherwise the search gave up.
-    pub is_proven: bool,
+    /// Whether the search was complete. Otherwise it gave up, and the result is inconclusive.
+    pub is_conclusive: bool,
     /// The operations that contradict each other, and some around them.
     pub operations: Vec<OperationId>,
 }
 
 impl History {
-    /// Records the call of a put or a deletion.
+    /// Records the invocation of a put or a deletion.
     ///
     /// # Panics
     ///
     /// The action is not about one key alone.
-    pub fn act(&mut self, client: u64, at: Duration, action: Action) -> OperationId {
+    pub fn write(&mut self, client: u64, at: Duration, action: Action) -> OperationId {
         if let Action::Delete { key, condition } = action {
-            return self.call(client, at, key, OperationKind::Delete(condition));
+            return self.invoke(client, at, key, OperationKind::Delete(condition));
         }
         let Action::Put { key, value, lease: None, condition } = action else {
             panic!("{action:?} is not about one key alone");
         };
-        self.call(client, at, key, OperationKind::Put(value, condition))
+        self.invoke(client, at, key, OperationKind::Put(value, condition))
     }
 
-    /// Records the call of a read.
+    /// Records the invocation of a read.
     pub fn get(&mut self, client: u64, at: Duration, key: Key) -> OperationId {
-        self.call(client, at, key, OperationKind::Get)
+        self.invoke(client, at, key, OperationKind::Get)
     }
 
-    /// Records the answer to an operation.
-    pub fn answer(&mut self, id: OperationId, at: Duration, answer: Answer) {
-        let moment = self.moment(at);
-        self.operations[id.0].outcome = Outcome::Answered(moment, answer);
+    /// Records the response to an operation.
+    pub fn complete(&mut self, id: OperationId, at: Duration, response: StoreResponse) {
+        let timestamp = self.timestamp(at);
+        self.operations[id.0].outcome = Outcome::Completed(timestamp, response);
     }
 
     /// Records that an operation had no effect and never will.
-    pub fn refuse(&mut self, id: OperationId) {
-        self.operations[id.0].outcome = Outcome::Nothing;
+    pub fn reject(&mut self, id: OperationId) {
+        self.operations[id.0].outcome = Outcome::Rejected;
     }
 
     /// Checks whether the history is linearizable.
@@ -135,7 +135,7 @@ impl History {
     /// # Errors
     ///
     /// It is not, or the search for an order took too long.
-    pub fn check(&self) -> Result<Checked, Contradiction> {
+    pub fn check(&self) -> Result<Checked, Violation> {
         self.check_versions()?;
         let mut keys: BTreeMap<&Key, Vec<usize>> = BTreeMap::new();
         for (number, operation) in self.operations.iter().enumerate() {
@@ -143,26 +143,27 @@ impl History {
         }
         let mut checked = Checked::default();
         for (key, numbers) in keys {
-            let surfaced = search::explain(&self.operations, &numbers);
-            checked.surfaced += surfaced.map_err(|stuck| Contradiction {
-                explanation: show::explanation(&self.operations, key, &stuck),
-                is_proven: !stuck.gave_up,
-                operations: self.around(&stuck),
+            let took_effect = search::explain(&self.operations, &numbers);
+            checked.took_effect += took_effect.map_err(|dead_end| Violation {
+                explanation: explain::explanation(&self.operations, key, &dead_end),
+                is_conclusive: !dead_end.gave_up,
+                operations: self.nearby_operations(&dead_end),
             })?;
         }
         for operation in &self.operations {
             match operation.outcome {
-                Outcome::Answered(..) => checked.answered += 1,
+                Outcome::Completed(..) => checked.completed += 1,
                 Outcome::Unknown => checked.unknown += 1,
-                Outcome::Nothing => (),
+                Outcome::Rejected => (),
             }
         }
         Ok(checked)
     }
 
-    /// Returns those operations of a contradiction whose answers are needed to show it.
-    pub fn smallest_part(&self, contradiction: &Contradiction) -> Vec<OperationId> {
-        let mut needed = contradiction.operations.clone();
+    /// Returns a minimal counterexample: the operations whose responses are needed to show the
+    /// violation.
+    pub fn minimal_counterexample(&self, violation: &Violation) -> Vec<OperationId> {
+        let mut needed = violation.operations.clone();
         let first = needed.first().filter(|_| self.check_versions().is_ok());
         // Versions that contradict each other need both operations.
         let Some(OperationId(first)) = first else { return needed };
@@ -170,24 +171,24 @@ impl History {
         let is_of_key = |number: &usize| self.operations[*number].key == *key;
         let numbers = (0..self.operations.len()).filter(is_of_key).collect::<Vec<_>>();
         let is_contradictory = |operations: &[Operation]| {
-            search::explain(operations, &numbers).is_err_and(|stuck| !stuck.gave_up)
+            search::explain(operations, &numbers).is_err_and(|dead_end| !dead_end.gave_up)
         };
-        let mut answers: Vec<_> = numbers
+        let mut responses: Vec<_> = numbers
             .iter()
             .filter_map(|number| match &self.operations[*number].outcome {
-                Outcome::Answered(moment, _) => Some((moment.place, OperationId(*number))),
-                Outcome::Unknown | Outcome::Nothing => None,
+                Outcome::Completed(timestamp, _) => Some((timestamp.order, OperationId(*number))),
+                Outcome::Unknown | Outcome::Rejected => None,
             })
             .collect();
-        answers.sort_unstable();
-        // With a later contradiction in the history, no operation of this one would be necessary.
-        let last = answers.partition_point(|(end, _)| !is_contradictory(&self.until(*end)));
-        let Some((end, _)) = answers.get(last) else { return needed };
+        responses.sort_unstable();
+        // With a later violation in the history, no operation of this one would be necessary.
+        let last = responses.partition_point(|(end, _)| !is_contradictory(&self.until(*end)));
+        let Some((end, _)) = responses.get(last) else { return needed };
         let mut operations = self.until(*end);
-        let candidates = answers[last.saturating_sub(AROUND_LIMIT)..=last].iter();
+        let candidates = responses[last.saturating_sub(VIOLATION_SIZE_LIMIT)..=last].iter();
         needed = candidates.map(|(_, operation)| *operation).collect();
         needed.retain(|OperationId(number)| {
-            // A history stays linearizable if an answer is forgotten.
+            // A history stays linearizable if a response is removed.
             let before = std::mem::replace(&mut operations[*number].outcome, Outcome::Unknown);
             let is_needed = !is_contradictory(&operations);
             if is_needed {
@@ -198,14 +199,14 @@ impl History {
         needed
     }
 
-    /// The operations as they were known at a moment.
+    /// The operations as they were known at the instant `end`.
     fn until(&self, end: u64) -> Vec<Operation> {
         let mut operations = self.operations.clone();
         for operation in &mut operations {
-            if end < operation.called.place {
-                operation.outcome = Outcome::Nothing;
-            } else if let Outcome::Answered(moment, _) = &operation.outcome
-                && end < moment.place
+            if end < operation.invoked.order {
+                operation.outcome = Outcome::Rejected;
+            } else if let Outcome::Completed(timestamp, _) = &operation.outcome
+                && end < timestamp.order
             {
                 operation.outcome = Outcome::Unknown;
             }
@@ -215,62 +216,63 @@ impl History {
 
     /// The operations around the point where the search got stuck: the last change before it, and
     /// what cannot follow.
-    fn around(&self, stuck: &Stuck) -> Vec<OperationId> {
+    fn nearby_operations(&self, dead_end: &DeadEnd) -> Vec<OperationId> {
         let is_change = |number: &&usize| self.operations[**number].kind != OperationKind::Get;
-        let last_change = stuck.taken.iter().rev().find(is_change);
-        let around = last_change.into_iter().chain(&stuck.awaited).chain(&stuck.waiting);
-        around.take(AROUND_LIMIT).copied().map(OperationId).collect()
+        let last_change = dead_end.taken.iter().rev().find(is_change);
+        let nearby_operations =
+            last_change.into_iter().chain(&dead_end.awaited).chain(&dead_end.waiting);
+        nearby_operations.take(VIOLATION_SIZE_LIMIT).copied().map(OperationId).collect()
     }
 
-    fn call(&mut self, client: u64, at: Duration, key: Key, kind: OperationKind) -> OperationId {
-        let called = self.moment(at);
-        self.operations.push(Operation { client, key, kind, called, outcome: Outcome::Unknown });
+    fn invoke(&mut self, client: u64, at: Duration, key: Key, kind: OperationKind) -> OperationId {
+        let invoked = self.timestamp(at);
+        self.operations.push(Operation { client, key, kind, invoked, outcome: Outcome::Unknown });
         OperationId(self.operations.len() - 1)
     }
 
-    fn moment(&mut self, at: Duration) -> Moment {
-        self.moments += 1;
-        Moment { place: self.moments, at }
+    fn timestamp(&mut self, at: Duration) -> Timestamp {
+        self.clock += 1;
+        Timestamp { order: self.clock, at }
     }
 
     /// Checks that versions are unique and follow the order of time.
-    fn check_versions(&self) -> Result<(), Contradiction> {
-        let mut owners = BTreeMap::new();
-        let mut answered = BTreeMap::new();
+    fn check_versions(&self) -> Result<(), Violation> {
+        let mut writers = BTreeMap::new();
+        let mut completed = BTreeMap::new();
         for (number, operation) in self.operations.iter().enumerate() {
-            if let Outcome::Answered(moment, answer) = &operation.outcome
-                && let Some(version) = version_of(answer)
+            if let Outcome::Completed(timestamp, response) = &operation.outcome
+                && let Some(version) = version_of(response)
             {
-                if let Some(other) = owners.insert(version, number) {
+                if let Some(other) = writers.insert(version, number) {
                     let pair = [other, number];
-                    return Err(show::pair(&self.operations, "have the same version", pair));
+                    return Err(explain::pair(&self.operations, "have the same version", pair));
                 }
-                answered.insert(moment.place, (version, number));
+                completed.insert(timestamp.order, (version, number));
             }
         }
-        let mut answered = answered.into_iter().peekable();
+        let mut completed = completed.into_iter().peekable();
         let mut highest: Option<(u64, usize)> = None;
         for (number, operation) in self.operations.iter().enumerate() {
             while let Some((_, next)) =
-                answered.next_if(|(place, _)| *place < operation.called.place)
+                completed.next_if(|(order, _)| *order < operation.invoked.order)
             {
                 highest = highest.max(Some(next));
             }
-            if let (Some((floor, other)), Outcome::Answered(_, answer)) =
+            if let (Some((floor, other)), Outcome::Completed(_, response)) =
                 (highest, &operation.outcome)
-                && version_of(answer).is_some_and(|version| version < floor)
+                && version_of(response).is_some_and(|version| version < floor)
             {
-                let what = "have versions against the order in which they happened";
-                return Err(show::pair(&self.operations, what, [other, number]));
+                let problem = "have versions that contradict their real-time order";
+                return Err(explain::pair(&self.operations, problem, [other, number]));
             }
         }
         Ok(())
     }
 }
 
-/// The version of an operation according to its answer, if it changed anything.
-fn version_of(answer: &Answer) -> Option<u64> {
-    if let Answer::Put { version, .. } | Answer::Deleted { version, .. } = answer {
+/// The version of an operation according to its response, if it changed anything.
+fn version_of(response: &StoreResponse) -> Option<u64> {
+    if let StoreResponse::Put { version, .. } | StoreResponse::Deleted { version, .. } = response {
         return Some(version.0);
     }
     None

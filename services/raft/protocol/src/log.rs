@@ -5,7 +5,7 @@ use std::mem::size_of;
 use std::sync::Arc;
 
 use crate::store::{Action, Command, Condition, take_within};
-use crate::{Entry, Index, Payload, Term, Time};
+use crate::{Entry, EntryId, Index, Payload, Term, Time};
 
 /// The memory overhead of an entry besides its key and value, in bytes.
 const ENTRY_BYTES: usize = size_of::<Entry>() + 2 * size_of::<usize>();
@@ -13,25 +13,25 @@ const ENTRY_BYTES: usize = size_of::<Entry>() + 2 * size_of::<usize>();
 #[derive(Default)]
 pub(crate) struct Log {
     /// The last compacted entry.
-    base: (Index, Term),
+    base: EntryId,
     base_time: Time,
     entries: VecDeque<Arc<Entry>>,
     bytes: usize,
 }
 
 impl Log {
-    pub(crate) fn after(base: (Index, Term), base_time: Time) -> Self {
+    pub(crate) fn after(base: EntryId, base_time: Time) -> Self {
         Self { base, base_time, entries: VecDeque::new(), bytes: 0 }
     }
 
     /// The index of the first entry in memory, or of the next one if there is none.
     pub(crate) fn first(&self) -> Index {
-        self.base.0.next()
+        self.base.index.next()
     }
 
     /// The last entry; the last compacted one if the log is empty.
-    pub(crate) fn last(&self) -> (Index, Term) {
-        self.entries.back().map_or(self.base, |entry| (entry.index, entry.term))
+    pub(crate) fn last(&self) -> EntryId {
+        self.entries.back().map_or(self.base, |entry| entry.id())
     }
 
     pub(crate) fn last_time(&self) -> Time {
@@ -40,8 +40,8 @@ impl Log {
 
     /// The term of an entry; none if it was compacted or does not exist.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
-        if index == self.base.0 {
-            return Some(self.base.1);
+        if index == self.base.index {
+            return Some(self.base.term);
         }
         self.get(index).map(|entry| entry.term)
     }
@@ -60,26 +60,27 @@ impl Log {
     }
 
     pub(crate) fn push(&mut self, entry: Arc<Entry>) {
-        assert_eq!(entry.index, self.last().0.next(), "the log has no gaps");
-        assert!(self.last().1 <= entry.term, "terms never fall along the log");
+        assert_eq!(entry.index, self.last().index.next(), "the log has no gaps");
+        assert!(self.last().term <= entry.term, "terms never decrease along the log");
         self.bytes += size(&entry);
         self.entries.push_back(entry);
     }
 
     pub(crate) fn truncate(&mut self, from: Index) {
         assert!(self.first() <= from, "only applied entries are compacted");
-        while from <= self.last().0 {
+        while from <= self.last().index {
             let entry = self.entries.pop_back().expect("the last entry is beyond the base");
             self.bytes -= size(&entry);
         }
     }
 
-    /// Removes entries up to and including `through`, but keeps the last `kept` bytes of the log.
-    pub(crate) fn compact(&mut self, kept: usize, through: Index) {
-        while self.base.0 < through && kept < self.bytes {
+    /// Removes entries up to and including `through`, but keeps the last `retained_bytes` bytes of
+    /// the log.
+    pub(crate) fn compact(&mut self, retained_bytes: usize, through: Index) {
+        while self.base.index < through && retained_bytes < self.bytes {
             let entry = self.entries.pop_front().expect("only existing entries are dropped");
             self.bytes -= size(&entry);
-            self.base = (entry.index, entry.term);
+            self.base = entry.id();
             self.base_time = entry.time;
         }
         if self.entries.capacity() > 4 * self.entries.len().max(64) {
@@ -101,29 +102,29 @@ impl Log {
     /// The last entry whose term is at most `term`.
     pub(crate) fn last_up_to_term(&self, term: Term) -> Index {
         let offset = self.entries.partition_point(|entry| entry.term <= term);
-        Index(self.base.0.0 + offset as u64)
+        Index(self.base.index.0 + offset as u64)
     }
 }
 
 pub(crate) fn size(entry: &Entry) -> usize {
     ENTRY_BYTES
         + match &entry.payload {
-            Payload::Nothing => 0,
+            Payload::Noop => 0,
             Payload::Command(command) => command_size(command),
             Payload::Configuration(configuration) => 64 * configuration.members.len(),
         }
 }
 
 pub(crate) fn command_size(command: &Command) -> usize {
-    let of_condition = |condition: &Condition| match condition {
+    let condition_size = |condition: &Condition| match condition {
         Condition::Value(value) => value.len(),
         Condition::Always | Condition::Absent | Condition::Version(_) => 0,
     };
     match &command.action {
         Action::Put { key, value, condition, .. } => {
-            key.len() + value.len() + of_condition(condition)
+            key.len() + value.len() + condition_size(condition)
         }
-        Action::Delete { key, condition } => key.len() + of_condition(condition),
+        Action::Delete { key, condition } => key.len() + condition_size(condition),
         Action::Grant(_)
         | Action::KeepAlive(_)
         | Action::Revoke(_)

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::snapshot::OutgoingSnapshot;
+use crate::snapshot_transfer::OutgoingSnapshot;
 use crate::{Index, Time};
 
 /// The maximum number of unacknowledged messages to one member.
@@ -11,10 +11,10 @@ const MESSAGES_LIMIT: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct Progress {
-    /// The last entry known to match the leader's log (the dissertation's matchIndex).
-    pub(crate) matched: Index,
-    /// The next entry to send (nextIndex).
-    pub(crate) next: Index,
+    /// The last entry known to match the leader's log.
+    pub(crate) match_index: Index,
+    /// The next entry to send.
+    pub(crate) next_index: Index,
     pub(crate) mode: SendMode,
     pub(crate) last_heard: Duration,
     /// The latest heartbeat round that it acknowledged.
@@ -39,8 +39,8 @@ impl Progress {
     /// The state of a member that has not responded yet, for a log that ends at `last`.
     pub(crate) fn new(last: Index, now: Duration) -> Self {
         Self {
-            matched: Index(0),
-            next: last.next(),
+            match_index: Index(0),
+            next_index: last.next(),
             mode: SendMode::Probe { sent: false },
             last_heard: now,
             round: 0,
@@ -49,13 +49,13 @@ impl Progress {
         }
     }
 
-    pub(crate) fn on_matched(&mut self, matched: Index) {
-        self.matched = self.matched.max(matched);
-        self.next = self.next.max(self.matched.next());
+    pub(crate) fn on_matched(&mut self, match_index: Index) {
+        self.match_index = self.match_index.max(match_index);
+        self.next_index = self.next_index.max(self.match_index.next());
         match &mut self.mode {
             SendMode::Probe { .. } => self.mode = SendMode::Pipeline(InFlight::default()),
-            SendMode::Pipeline(in_flight) => in_flight.on_acknowledged(self.matched),
-            SendMode::Snapshot(outgoing) if outgoing.last.0 <= self.matched => {
+            SendMode::Pipeline(in_flight) => in_flight.on_acknowledged(self.match_index),
+            SendMode::Snapshot(outgoing) if outgoing.last.index <= self.match_index => {
                 self.mode = SendMode::Probe { sent: false };
             }
             SendMode::Snapshot(_) => (),
@@ -65,14 +65,14 @@ impl Progress {
     /// Messages may have been lost: probes again from the last known match.
     pub(crate) fn restart_probe(&mut self) {
         if !matches!(self.mode, SendMode::Snapshot(_)) {
-            self.next = self.matched.next();
+            self.next_index = self.match_index.next();
             self.mode = SendMode::Probe { sent: true };
         }
     }
 
     /// The member rejected the last entries: probes again from `next`.
     pub(crate) fn probe_from(&mut self, next: Index) {
-        self.next = next.max(self.matched.next());
+        self.next_index = next.max(self.match_index.next());
         self.mode = SendMode::Probe { sent: false };
     }
 
@@ -90,7 +90,7 @@ impl Progress {
         match &mut self.mode {
             SendMode::Probe { sent } => *sent = true,
             SendMode::Pipeline(in_flight) => {
-                self.next = last.next();
+                self.next_index = last.next();
                 in_flight.messages.push_back((last, bytes));
                 in_flight.bytes += bytes;
             }
@@ -106,8 +106,8 @@ pub(crate) struct InFlight {
 }
 
 impl InFlight {
-    fn on_acknowledged(&mut self, matched: Index) {
-        while self.messages.front().is_some_and(|(last, _)| *last <= matched) {
+    fn on_acknowledged(&mut self, match_index: Index) {
+        while self.messages.front().is_some_and(|(last, _)| *last <= match_index) {
             let (_, bytes) = self.messages.pop_front().expect("it has a front");
             self.bytes -= bytes;
         }

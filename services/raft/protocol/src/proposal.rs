@@ -2,7 +2,7 @@
 //!
 //! A deposed leader keeps the callers of its uncommitted entries. If such an entry is committed
 //! after all, the caller receives the result. If an entry of a later term is committed first, the
-//! command had no effect. Until then a different entry at the same index proves nothing (figure
+//! command had no effect. Until then a different entry at the same index is not conclusive (figure
 //! 3.7).
 
 use std::collections::{BTreeSet, btree_map};
@@ -10,13 +10,14 @@ use std::collections::{BTreeSet, btree_map};
 use protocol::{NodeId, Outbox, RequestId, Trace};
 
 use crate::log::command_size;
-use crate::store::{self, Action, Answer, Command, Query};
-use crate::{Entry, Index, Message, Notification, Payload, Raft, Refusal, Role, Route, Term};
+use crate::store::{self, Action, Command, Query, StoreResponse};
+use crate::{Entry, Error, Index, Message, Notification, Payload, Raft, Role, Route, Term};
 
-/// The number of used tickets remembered for one member, to detect repeated messages.
-const USED_TICKETS_LIMIT: usize = 65_536;
+/// The number of request ids remembered for one member, to detect duplicate messages.
+const RECEIVED_IDS_LIMIT: usize = 65_536;
 
-/// A ticket consists of a random incarnation number of its server, and a counter in the lower bits.
+/// A request id consists of a random incarnation number of its server, and a counter in the lower
+/// bits.
 pub(crate) const INCARNATION_SHIFT: u32 = 31;
 const INCARNATIONS_LIMIT: usize = 4;
 
@@ -26,7 +27,7 @@ pub(crate) enum Origin {
     /// A member that forwarded a command.
     Proposal(NodeId, RequestId),
     /// A member that forwarded a membership change or a leadership transfer.
-    Change(NodeId, RequestId),
+    ConfChange(NodeId, RequestId),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -35,15 +36,15 @@ pub(crate) struct Forwarded {
     pub(crate) to: NodeId,
 }
 
-/// The tickets used by one member, so that a repeated message is processed once.
+/// The request ids received from one member, so that a duplicate message is processed once.
 #[derive(Debug, Default)]
-pub(crate) struct UsedTickets {
+pub(crate) struct ReceivedRequestIds {
     /// By incarnation, the latest last.
     incarnations: Vec<(u64, BTreeSet<RequestId>)>,
 }
 
-impl UsedTickets {
-    /// Returns false if the ticket was used before, or is older than the remembered ones.
+impl ReceivedRequestIds {
+    /// Returns false if the request id was used before, or is older than the remembered ones.
     pub(crate) fn insert(&mut self, request_id: RequestId) -> bool {
         let number = request_id.0 >> INCARNATION_SHIFT;
         let Some((_, used)) = self.incarnations.iter_mut().find(|(known, _)| *known == number)
@@ -54,7 +55,7 @@ impl UsedTickets {
             self.incarnations.push((number, BTreeSet::from([request_id])));
             return true;
         };
-        if used.len() < USED_TICKETS_LIMIT {
+        if used.len() < RECEIVED_IDS_LIMIT {
             return used.insert(request_id);
         }
         let is_new = used.first() < Some(&request_id) && used.insert(request_id);
@@ -74,12 +75,12 @@ impl Raft {
         out: &mut Outbox<Self>,
     ) {
         if let Err((field, problem)) = store::check(&command.action) {
-            return out.notify(Notification::Refused(request_id, Refusal::Invalid(field, problem)));
+            return out.notify(Notification::Failed(request_id, Error::Invalid(field, problem)));
         }
         if let Role::Leader(_) = self.role {
             return self.propose(Origin::Local(request_id), command, out);
         }
-        let term = self.term;
+        let term = self.current_term;
         self.forward(
             request_id,
             route,
@@ -98,85 +99,86 @@ impl Raft {
     ) {
         match self.forward_target(route, self.forwarded.len()) {
             Ok(to) => {
-                self.serial += 1;
-                let request_id = RequestId(self.serial);
+                self.last_request_id += 1;
+                let request_id = RequestId(self.last_request_id);
                 self.forwarded.insert(request_id, Forwarded { caller, to });
                 out.send(to, message(request_id));
             }
-            Err(refusal) => out.notify(Notification::Refused(caller, refusal)),
+            Err(error) => out.notify(Notification::Failed(caller, error)),
         }
     }
 
-    /// Returns the leader if `route` allows forwarding and fewer than the limit are `waiting`.
-    pub(crate) fn forward_target(&self, route: Route, waiting: usize) -> Result<NodeId, Refusal> {
+    /// Returns the leader if `route` allows forwarding and fewer than the limit are `pending`.
+    pub(crate) fn forward_target(&self, route: Route, pending: usize) -> Result<NodeId, Error> {
         match (self.leader, route) {
-            (Some(_), Route::Forward) if waiting >= self.config.waiting_limit => Err(Refusal::Busy),
-            (Some(leader), Route::Forward) if !self.leader_gone => Ok(leader),
-            (leader, _) => Err(Refusal::NotLeader(leader)),
+            (Some(_), Route::Forward) if pending >= self.config.pending_limit => Err(Error::Busy),
+            (Some(leader), Route::Forward) if !self.leader_disconnected => Ok(leader),
+            (leader, _) => Err(Error::NotLeader(leader)),
         }
     }
 
-    pub(crate) fn on_propose(
+    pub(crate) fn on_forwarded_proposal(
         &mut self,
-        (from, request_id): (NodeId, RequestId),
+        from: NodeId,
+        request_id: RequestId,
         term: Term,
         command: Command,
         out: &mut Outbox<Self>,
     ) {
         let origin = Origin::Proposal(from, request_id);
-        let current = self.term == term;
+        let current = self.current_term == term;
         match self.as_leader() {
             Some(leader) if current => {
-                if leader.seen.entry(from).or_default().insert(request_id) {
+                if leader.received_ids.entry(from).or_default().insert(request_id) {
                     self.propose(origin, command, out);
                 }
             }
             // This may repeat a message that this server accepted while it led in that term.
-            Some(_) | None => self.reject(origin, Refusal::Unknown, out),
+            Some(_) | None => self.reject(origin, Error::Unknown, out),
         }
     }
 
     fn propose(&mut self, origin: Origin, command: Command, out: &mut Outbox<Self>) {
         let uncommitted = self.as_leader().map_or(0, |leader| leader.uncommitted);
         let size = command_size(&command);
-        let puts = matches!(command.action, Action::Put { .. });
+        let is_put = matches!(command.action, Action::Put { .. });
         let bytes = self.store.counts().bytes + (uncommitted + size) as u64;
         if self.transfer.is_some() {
-            self.reject(origin, Refusal::HandingOver, out);
+            self.reject(origin, Error::TransferInProgress, out);
         } else if uncommitted > self.config.uncommitted_bytes
-            || self.waiting.len() >= self.config.waiting_limit
+            || self.pending.len() >= self.config.pending_limit
         {
-            self.reject(origin, Refusal::Busy, out);
-        } else if puts && bytes > self.config.store_bytes {
-            self.reject(origin, Refusal::Full, out);
+            self.reject(origin, Error::Busy, out);
+        } else if is_put && bytes > self.config.store_bytes {
+            self.reject(origin, Error::Full, out);
         } else {
             let trace = command.trace;
             self.append(Payload::Command(command), Some(origin), out);
             if trace != Trace::default() {
-                out.notify(Notification::Logged(self.log.last().0, trace));
+                out.notify(Notification::CommandAppended(self.log.last().index, trace));
             }
         }
     }
 
-    pub(crate) fn answer_caller(
+    pub(crate) fn respond_to_caller(
         &mut self,
         entry: &Entry,
-        answer: Option<Answer>,
+        response: Option<StoreResponse>,
         out: &mut Outbox<Self>,
     ) {
         self.reject_before(entry.term, out);
-        let Some(origin) = self.waiting.remove(&(entry.term, entry.index)) else { return };
+        let Some(origin) = self.pending.remove(&(entry.term, entry.index)) else { return };
         if let Payload::Command(command) = &entry.payload
             && command.trace != Trace::default()
         {
-            out.notify(Notification::Committed(entry.index));
+            out.notify(Notification::CommandCommitted(entry.index));
         }
-        match (origin, answer) {
-            (Origin::Local(request_id), Some(answer)) => {
-                out.notify(Notification::Answered(request_id, answer, entry.index));
+        match (origin, response) {
+            (Origin::Local(request_id), Some(response)) => {
+                out.notify(Notification::Response(request_id, response, entry.index));
             }
-            (Origin::Proposal(peer, request_id), Some(answer)) => {
-                out.send(peer, Message::Proposed(request_id, Ok(answer)));
+            (Origin::Proposal(peer, request_id), Some(response)) => {
+                out.send(peer, Message::ProposeResponse(request_id, Ok(response)));
             }
             (origin, _) => self.confirm(origin, out),
         }
@@ -184,41 +186,41 @@ impl Raft {
 
     /// Once an entry of `term` is committed, no later leader has entries of earlier terms.
     pub(crate) fn reject_before(&mut self, term: Term, out: &mut Outbox<Self>) {
-        while let Some(first) = self.waiting.first_entry()
+        while let Some(first) = self.pending.first_entry()
             && first.key().0 < term
         {
             let origin = first.remove();
-            self.reject(origin, Refusal::Overwritten, out);
+            self.reject(origin, Error::Overwritten, out);
         }
     }
 
     pub(crate) fn confirm(&self, origin: Origin, out: &mut Outbox<Self>) {
         match origin {
             Origin::Local(request_id) => out.notify(Notification::Done(request_id)),
-            Origin::Proposal(peer, request_id) | Origin::Change(peer, request_id) => {
-                out.send(peer, Message::Administered(request_id, Ok(())));
+            Origin::Proposal(peer, request_id) | Origin::ConfChange(peer, request_id) => {
+                out.send(peer, Message::ConfChangeResponse(request_id, Ok(())));
             }
         }
     }
 
-    pub(crate) fn reject(&self, origin: Origin, refusal: Refusal, out: &mut Outbox<Self>) {
+    pub(crate) fn reject(&self, origin: Origin, error: Error, out: &mut Outbox<Self>) {
         match origin {
-            Origin::Local(request_id) => out.notify(Notification::Refused(request_id, refusal)),
+            Origin::Local(request_id) => out.notify(Notification::Failed(request_id, error)),
             Origin::Proposal(peer, request_id) => {
-                out.send(peer, Message::Proposed(request_id, Err(refusal)));
+                out.send(peer, Message::ProposeResponse(request_id, Err(error)));
             }
-            Origin::Change(peer, request_id) => {
-                out.send(peer, Message::Administered(request_id, Err(refusal)));
+            Origin::ConfChange(peer, request_id) => {
+                out.send(peer, Message::ConfChangeResponse(request_id, Err(error)));
             }
         }
     }
 
-    /// The leader answered a forwarded request. Only commands have an answer besides success.
-    pub(crate) fn on_forwarded(
+    /// Handles the leader's response to a forwarded request. Only commands have a result.
+    pub(crate) fn on_forwarded_response(
         &mut self,
         from: NodeId,
         request_id: RequestId,
-        outcome: Result<Option<Answer>, Refusal>,
+        outcome: Result<Option<StoreResponse>, Error>,
         out: &mut Outbox<Self>,
     ) {
         let btree_map::Entry::Occupied(request) = self.forwarded.entry(request_id) else { return };
@@ -227,16 +229,16 @@ impl Raft {
         }
         let Forwarded { caller, .. } = request.remove();
         out.notify(match outcome {
-            Ok(Some(answer)) => Notification::Answered(caller, answer, Index(0)),
+            Ok(Some(response)) => Notification::Response(caller, response, Index(0)),
             Ok(None) => Notification::Done(caller),
-            Err(refusal) => Notification::Refused(caller, refusal),
+            Err(error) => Notification::Failed(caller, error),
         });
     }
 
     /// The outcome of forwarded commands is unknown; reads are safe to retry.
     pub(crate) fn fail_forwarded(&mut self, out: &mut Outbox<Self>) {
         for (_, Forwarded { caller, .. }) in std::mem::take(&mut self.forwarded) {
-            out.notify(Notification::Refused(caller, Refusal::Unknown));
+            out.notify(Notification::Failed(caller, Error::Unknown));
         }
         self.fail_reads(out);
     }
@@ -249,7 +251,7 @@ impl Raft {
         }
     }
 
-    pub(crate) fn answer_query(
+    pub(crate) fn execute_query(
         &self,
         request_id: RequestId,
         query: &Query,
@@ -257,11 +259,11 @@ impl Raft {
     ) {
         match store::check_query(query) {
             Ok(()) => {
-                let answer = self.store.query(query);
-                out.notify(Notification::Answered(request_id, answer, self.applied));
+                let response = self.store.query(query);
+                out.notify(Notification::Response(request_id, response, self.last_applied));
             }
             Err((field, problem)) => {
-                out.notify(Notification::Refused(request_id, Refusal::Invalid(field, problem)));
+                out.notify(Notification::Failed(request_id, Error::Invalid(field, problem)));
             }
         }
     }
@@ -272,19 +274,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repeated_tickets_are_detected_per_incarnation() {
-        let mut seen = UsedTickets::default();
+    fn duplicate_request_ids_are_detected_per_incarnation() {
+        let mut received_ids = ReceivedRequestIds::default();
         let request_id =
             |incarnation: u64, count: u64| RequestId((incarnation << INCARNATION_SHIFT) + count);
-        for count in 1..=USED_TICKETS_LIMIT as u64 + 10 {
-            assert!(seen.insert(request_id(9, count)));
+        for count in 1..=RECEIVED_IDS_LIMIT as u64 + 10 {
+            assert!(received_ids.insert(request_id(9, count)));
         }
-        for count in [1, 11, USED_TICKETS_LIMIT as u64 + 10] {
-            assert!(!seen.insert(request_id(9, count)), "{count}");
+        for count in [1, 11, RECEIVED_IDS_LIMIT as u64 + 10] {
+            assert!(!received_ids.insert(request_id(9, count)), "{count}");
         }
         // A lower incarnation number is not a repetition.
-        assert!(seen.insert(request_id(3, 1)));
-        assert!(!seen.insert(request_id(3, 1)));
-        assert!(!seen.insert(request_id(9, 12)));
+        assert!(received_ids.insert(request_id(3, 1)));
+        assert!(!received_ids.insert(request_id(3, 1)));
+        assert!(!received_ids.insert(request_id(9, 12)));
     }
 }

@@ -1,51 +1,19 @@
 //! Linearizable reads without log entries (6.4). The leader confirms its leadership with a round of
-//! heartbeats, then answers from the state that was committed before the round. A follower requests
-//! that commit index from the leader, waits until it has applied it, and answers by itself. Reads
-//! that arrive during a round share the next one.
+//! heartbeats, then reads the state that was committed before the round. A follower requests that
+//! commit index (the read index) from the leader, waits until it has applied it, and reads its own
+//! store. Reads that arrive during a round share the next one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::{NodeId, Outbox, RequestId};
 
-use crate::replication::Leader;
+use crate::leader::{Leader, PendingRead, ReadOrigin};
 use crate::store::Query;
-use crate::{Index, Message, Notification, Raft, Refusal, Role, Route};
+use crate::{Error, Index, Message, Notification, Raft, Role, Route};
 
 /// The duration of a lease, in tenths of the shortest election timeout, to allow for clock drift.
 const LEASE_TENTHS: u32 = 8;
-
-/// A read that waits for a heartbeat round of the leader.
-#[derive(Debug)]
-pub(crate) struct PendingRead {
-    origin: ReadOrigin,
-    /// The round to confirm, and the commit index when it started; none until then.
-    round: Option<(u64, Index)>,
-}
-
-impl PendingRead {
-    pub(crate) fn is_from(&self, request_id: RequestId) -> bool {
-        matches!(self.origin, ReadOrigin::Local(local, _) if local == request_id)
-    }
-}
-
-#[derive(Debug)]
-pub(crate) enum ReadOrigin {
-    Local(RequestId, Query),
-    /// A member that requested the read index.
-    Remote(NodeId, RequestId),
-}
-
-impl ReadOrigin {
-    fn reject(self, refusal: Refusal, out: &mut Outbox<Raft>) {
-        match self {
-            Self::Local(request_id, _) => out.notify(Notification::Refused(request_id, refusal)),
-            Self::Remote(peer, request_id) => {
-                out.send(peer, Message::Readable(request_id, Err(refusal)))
-            }
-        }
-    }
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedReads {
@@ -84,7 +52,7 @@ impl Raft {
         out: &mut Outbox<Self>,
     ) {
         if self.has_lease() {
-            return self.answer_query(request_id, &query, out);
+            return self.execute_query(request_id, &query, out);
         }
         if let Role::Leader(_) = self.role {
             return self.wait_for_round(ReadOrigin::Local(request_id, query), out);
@@ -95,7 +63,7 @@ impl Raft {
                 self.reads.count += 1;
                 self.arm_flush(out);
             }
-            Err(refusal) => out.notify(Notification::Refused(request_id, refusal)),
+            Err(error) => out.notify(Notification::Failed(request_id, error)),
         }
     }
 
@@ -126,7 +94,7 @@ impl Raft {
         self.start_round();
         let Role::Leader(leader) = &mut self.role else { return false };
         for read in &mut leader.pending_reads {
-            read.round = Some((leader.round, self.commit));
+            read.round = Some((leader.round, self.commit_index));
         }
         true
     }
@@ -139,37 +107,37 @@ impl Raft {
             && round <= confirmed
         {
             leader.rounds.pop_front();
-            leader.confirmed = (round, Some(began));
+            (leader.confirmed_round, leader.lease_start) = (round, Some(began));
         }
-        self.answer_confirmed_reads(out);
+        self.serve_confirmed_reads(out);
     }
 
-    pub(crate) fn answer_confirmed_reads(&mut self, out: &mut Outbox<Self>) {
+    pub(crate) fn serve_confirmed_reads(&mut self, out: &mut Outbox<Self>) {
         let now = self.now;
         // A single voter is its own majority.
         if self.as_leader().is_some_and(|leader| !leader.rounds.is_empty())
             && self.is_quorum(&[self.config.me].into())
             && let Some(leader) = self.as_leader()
         {
-            leader.confirmed = (leader.round, Some(now));
+            (leader.confirmed_round, leader.lease_start) = (leader.round, Some(now));
             leader.rounds.clear();
         }
         let mut informed = None;
         while let Some(leader) = self.as_leader()
             && let Some(PendingRead { round: Some((round, index)), .. }) =
                 leader.pending_reads.front()
-            && *round <= leader.confirmed.0
+            && *round <= leader.confirmed_round
         {
             let index = *index;
             let read = leader.pending_reads.pop_front().expect("it has a front");
             match read.origin {
-                ReadOrigin::Local(request_id, query) => self.answer_query(request_id, &query, out),
+                ReadOrigin::Local(request_id, query) => self.execute_query(request_id, &query, out),
                 ReadOrigin::Remote(peer, request_id) => {
-                    // The follower can answer only after it learns the commit index.
+                    // The follower can serve the read only after it learns the commit index.
                     if informed.replace(peer) != Some(peer) {
                         self.send_commit_index(peer, out);
                     }
-                    out.send(peer, Message::Readable(request_id, Ok(index)));
+                    out.send(peer, Message::ReadIndexResponse(request_id, Ok(index)));
                 }
             }
         }
@@ -181,30 +149,32 @@ impl Raft {
     /// Whether the lease guarantees that no other leader was elected.
     fn has_lease(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let lasts = *self.config.election.start() * LEASE_TENTHS / 10;
+        let lease_duration = *self.config.election_timeout.start() * LEASE_TENTHS / 10;
         self.config.lease_reads
             && !leader.lease_revoked
             && self.knows_commit_index()
-            && leader.confirmed.1.is_some_and(|began| self.now.saturating_sub(began) < lasts)
+            && leader
+                .lease_start
+                .is_some_and(|began| self.now.saturating_sub(began) < lease_duration)
     }
 
     /// Lets a read wait until a round of heartbeats confirms that this server leads.
     pub(crate) fn wait_for_round(&mut self, origin: ReadOrigin, out: &mut Outbox<Self>) {
-        let (hint, limit) = (self.leader, self.config.waiting_limit);
-        let refusal = match self.as_leader() {
+        let (hint, limit) = (self.leader, self.config.pending_limit);
+        let error = match self.as_leader() {
             Some(leader) if leader.pending_reads.len() < limit => {
                 leader.pending_reads.push_back(PendingRead { origin, round: None });
                 return self.schedule_round(out);
             }
-            Some(_) => Refusal::Busy,
-            None => Refusal::NotLeader(hint),
+            Some(_) => Error::Busy,
+            None => Error::NotLeader(hint),
         };
-        origin.reject(refusal, out);
+        origin.reject(error, out);
     }
 
     pub(crate) fn reject_reads(&self, leader: Leader, out: &mut Outbox<Self>) {
         for read in leader.pending_reads {
-            read.origin.reject(Refusal::NotLeader(None), out);
+            read.origin.reject(Error::NotLeader(None), out);
         }
     }
 
@@ -218,8 +188,8 @@ impl Raft {
             self.reads.unsent = reads;
             return self.fail_reads(out);
         };
-        self.serial += 1;
-        let request_id = RequestId(self.serial);
+        self.last_request_id += 1;
+        let request_id = RequestId(self.last_request_id);
         let since = self.last_heard.unwrap_or_default();
         self.reads.requested.insert(request_id, (since, reads));
         out.send(leader, Message::ReadIndex(request_id));
@@ -227,7 +197,7 @@ impl Raft {
 
     /// Repeats the oldest request without a response, because a message may have been lost.
     pub(crate) fn retry_read_index(&mut self, out: &mut Outbox<Self>) {
-        let (election_timeout, leader) = (*self.config.election.end(), self.leader);
+        let (election_timeout, leader) = (*self.config.election_timeout.end(), self.leader);
         let Some(mut oldest) = self.reads.requested.first_entry() else { return };
         let since = &mut oldest.get_mut().0;
         if self.now.saturating_sub(*since) > election_timeout
@@ -238,11 +208,11 @@ impl Raft {
         }
     }
 
-    pub(crate) fn on_readable(
+    pub(crate) fn on_read_index_response(
         &mut self,
         from: NodeId,
         request_id: RequestId,
-        outcome: Result<Index, Refusal>,
+        outcome: Result<Index, Error>,
         out: &mut Outbox<Self>,
     ) {
         if self.leader != Some(from) {
@@ -252,25 +222,25 @@ impl Raft {
         match outcome {
             Ok(index) => {
                 self.reads.waiting_for_index.entry(index).or_default().extend(reads);
-                self.answer_applied_reads(out);
+                self.serve_applied_reads(out);
             }
-            Err(refusal) => {
+            Err(error) => {
                 self.reads.count -= reads.len();
                 for (caller, _) in reads {
-                    out.notify(Notification::Refused(caller, refusal.clone()));
+                    out.notify(Notification::Failed(caller, error.clone()));
                 }
             }
         }
     }
 
-    pub(crate) fn answer_applied_reads(&mut self, out: &mut Outbox<Self>) {
+    pub(crate) fn serve_applied_reads(&mut self, out: &mut Outbox<Self>) {
         while let Some(entry) = self.reads.waiting_for_index.first_entry()
-            && *entry.key() <= self.applied
+            && *entry.key() <= self.last_applied
         {
             let reads = entry.remove();
             self.reads.count -= reads.len();
             for (request_id, query) in reads {
-                self.answer_query(request_id, &query, out);
+                self.execute_query(request_id, &query, out);
             }
         }
     }
@@ -282,7 +252,7 @@ impl Raft {
         let unsent = std::mem::take(&mut self.reads.unsent);
         for (caller, _) in requested.chain(unsent) {
             self.reads.count -= 1;
-            out.notify(Notification::Refused(caller, Refusal::NotLeader(None)));
+            out.notify(Notification::Failed(caller, Error::NotLeader(None)));
         }
     }
 }

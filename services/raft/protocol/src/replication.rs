@@ -2,64 +2,24 @@
 //! leader writes them to disk in parallel (10.2.1). Entries on a majority are committed. A leader
 //! without contact to a majority steps down (6.2).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::{NodeId, Outbox};
 
+use crate::leader::Leader;
 use crate::log::size;
-use crate::progress::{Progress, SendMode, StoreClock};
-use crate::proposing::Origin;
-use crate::reading::PendingRead;
+use crate::progress::{Progress, SendMode};
+use crate::proposal::Origin;
 use crate::{
-    Entry, Index, Message, Mismatch, Notification, Payload, Raft, Record, Role, Term, Timer,
+    AppendEntries, AppendEntriesResponse, Entry, EntryId, Index, Message, Mismatch, Notification,
+    Payload, Raft, Record, Role, Timer,
 };
 
 const ENTRIES_LIMIT: usize = 4096;
 /// The delay after which followers learn a new commit index if no other message carries it.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
-
-#[derive(Debug)]
-pub(crate) struct Leader {
-    /// The first entry of its term, whose commit reveals the commit index.
-    pub(crate) first: Index,
-    /// The last entry that was sent to the disk and the members.
-    pub(crate) flushed: Index,
-    pub(crate) progress: BTreeMap<NodeId, Progress>,
-    pub(crate) round: u64,
-    /// Unconfirmed rounds and when they started, oldest first.
-    pub(crate) rounds: VecDeque<(u64, Duration)>,
-    /// The latest round that a majority has acknowledged, and when it started.
-    pub(crate) confirmed: (u64, Option<Duration>),
-    pub(crate) pending_reads: VecDeque<PendingRead>,
-    pub(crate) uncommitted: usize,
-    pub(crate) commit_armed: bool,
-    /// Whether it requested an election for a transfer, which ignores its lease.
-    pub(crate) lease_revoked: bool,
-    pub(crate) clock: StoreClock,
-    pub(crate) seen: BTreeMap<NodeId, crate::proposing::UsedTickets>,
-}
-
-impl Leader {
-    pub(crate) fn new(raft: &Raft) -> Self {
-        let last = raft.log.last().0;
-        Self {
-            first: last.next(),
-            flushed: last,
-            progress: BTreeMap::new(),
-            round: 0,
-            rounds: VecDeque::new(),
-            confirmed: (0, None),
-            pending_reads: VecDeque::new(),
-            uncommitted: 0,
-            commit_armed: false,
-            lease_revoked: false,
-            clock: StoreClock { began: raft.now, from: raft.log.last_time() },
-            seen: BTreeMap::new(),
-        }
-    }
-}
 
 impl Raft {
     pub(crate) fn as_leader(&mut self) -> Option<&mut Leader> {
@@ -69,7 +29,7 @@ impl Raft {
     /// Whether an entry of this leader's term is committed. Only then does it know the commit index
     /// (3.6.2).
     pub(crate) fn knows_commit_index(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.first <= self.commit)
+        matches!(&self.role, Role::Leader(leader) if leader.term_start <= self.commit_index)
     }
 
     pub(crate) fn progress(&mut self, peer: NodeId) -> Option<&mut Progress> {
@@ -86,7 +46,7 @@ impl Raft {
         origin: Option<Origin>,
         out: &mut Outbox<Self>,
     ) {
-        let (index, term) = (self.log.last().0.next(), self.term);
+        let (index, term) = (self.log.last().index.next(), self.current_term);
         let (now, last_time) = (self.now, self.log.last_time());
         let leader = self.as_leader().expect("only the leader appends entries");
         let time = leader.clock.read(now).max(last_time);
@@ -94,28 +54,30 @@ impl Raft {
         leader.uncommitted += size(&entry);
         self.push(Arc::new(entry));
         if let Some(origin) = origin {
-            self.waiting.insert((term, index), origin);
+            self.pending.insert((term, index), origin);
         }
         self.arm_flush(out);
     }
 
-    /// Sends heartbeats, or steps down if a majority has been silent for an election timeout.
+    /// Sends heartbeats, or steps down if a majority has been silent for an election timeout
+    /// (check quorum).
     pub(crate) fn send_heartbeats(&mut self, out: &mut Outbox<Self>) {
-        let (now, election_timeout) = (self.now, *self.config.election.end() * self.patience());
+        let (now, election_timeout) =
+            (self.now, *self.config.election_timeout.end() * self.backoff_factor());
         let Some(leader) = self.as_leader() else { return };
         let flushed = leader.flushed;
-        let near = leader.progress.iter();
-        let near = near
+        let active = leader.progress.iter();
+        let active = active
             .filter(|(_, progress)| now.saturating_sub(progress.last_heard) <= election_timeout);
-        let mut near = near.map(|(peer, _)| *peer).collect::<BTreeSet<_>>();
-        near.insert(self.config.me);
-        if !self.is_quorum(&near) {
-            return self.become_follower(self.term, None, out);
+        let mut active = active.map(|(peer, _)| *peer).collect::<BTreeSet<_>>();
+        active.insert(self.config.me);
+        if !self.is_quorum(&active) {
+            return self.become_follower(self.current_term, None, out);
         }
-        out.arm(Timer::Heartbeat, self.config.heartbeat);
+        out.arm(Timer::Heartbeat, self.config.heartbeat_interval);
         self.start_round();
         for peer in self.peers() {
-            self.resend_pieces(peer, out);
+            self.resend_chunks(peer, out);
             if let Some(progress) = self.progress(peer)
                 && let SendMode::Probe { sent } = &mut progress.mode
             {
@@ -126,13 +88,13 @@ impl Raft {
             }
         }
         // A single voter receives no responses that would trigger this.
-        self.answer_confirmed_reads(out);
+        self.serve_confirmed_reads(out);
     }
 
     /// Sends the entries appended since the last flush to the members and to the disk.
     pub(crate) fn flush_as_leader(&mut self, out: &mut Outbox<Self>) {
         let requested = self.start_read_round();
-        let last = self.log.last().0;
+        let last = self.log.last().index;
         for peer in self.peers() {
             if !self.replicate(peer, last, out) && requested && self.is_voter(peer) {
                 self.send_empty_append(peer, out);
@@ -147,63 +109,80 @@ impl Raft {
             out.persist(Record::Append(entries));
         }
         self.advance_commit(out);
-        self.answer_confirmed_reads(out);
+        self.serve_confirmed_reads(out);
     }
 
     /// Sends missing entries up to `last`, within the limits. Returns whether anything was sent.
     fn replicate(&mut self, peer: NodeId, last: Index, out: &mut Outbox<Self>) -> bool {
-        let (flight, message_bytes) = (self.config.flight_bytes, self.config.message_bytes);
-        let (term, commit, base) = (self.term, self.commit, self.log.first().previous());
+        let (in_flight_bytes, message_bytes) =
+            (self.config.in_flight_bytes, self.config.message_bytes);
+        let (term, leader_commit, base) =
+            (self.current_term, self.commit_index, self.log.first().previous());
         let mut sent = false;
         loop {
             let Role::Leader(leader) = &mut self.role else { return sent };
             let round = leader.round;
             let Some(progress) = leader.progress.get_mut(&peer) else { return sent };
-            let before = progress.next.previous();
-            if last <= before {
+            let prev_index = progress.next_index.previous();
+            if last <= prev_index {
                 return sent;
             }
             // Limits must not delay this: lost messages stay unnoticed if the entry before is
             // compacted.
-            if before < base && !matches!(progress.mode, SendMode::Snapshot(_)) {
+            if prev_index < base && !matches!(progress.mode, SendMode::Snapshot(_)) {
                 self.start_snapshot(peer, out);
                 return true;
             }
-            if !progress.has_room(flight) {
+            if !progress.has_room(in_flight_bytes) {
                 return sent;
             }
-            let count = usize::try_from(last.0 - before.0).unwrap_or(usize::MAX);
-            let entries = self.log.slice(before.next(), count.min(ENTRIES_LIMIT), message_bytes);
+            let count = usize::try_from(last.0 - prev_index.0).unwrap_or(usize::MAX);
+            let entries =
+                self.log.slice(prev_index.next(), count.min(ENTRIES_LIMIT), message_bytes);
             let bytes = entries.iter().map(|entry| size(entry)).sum();
-            let until = entries.last().map_or(before, |entry| entry.index);
-            let of = self.log.term(before).expect("the entry is not compacted");
+            let until = entries.last().map_or(prev_index, |entry| entry.index);
+            let prev_term = self.log.term(prev_index).expect("the entry is not compacted");
             progress.on_sent(until, bytes);
-            progress.sent_commit = commit;
-            let previous = (before, of);
-            out.send(peer, Message::AppendEntries { term, previous, entries, commit, round });
+            progress.sent_commit = leader_commit;
+            let prev_log = EntryId { index: prev_index, term: prev_term };
+            out.send(
+                peer,
+                Message::AppendEntries(AppendEntries {
+                    term,
+                    prev_log,
+                    entries,
+                    leader_commit,
+                    round,
+                }),
+            );
             sent = true;
         }
     }
 
     /// Sends a member a message without entries, as a heartbeat and to update its commit index.
     fn send_empty_append(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
-        let (term, commit) = (self.term, self.commit);
+        let (term, leader_commit) = (self.current_term, self.commit_index);
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.round;
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
         // The member cannot have unsent entries, and the term of a compacted entry is unknown.
-        let before = progress.next.previous();
-        let previous = match self.log.term(before) {
-            Some(of) if before <= leader.flushed => (before, of),
-            Some(_) | None => (Index(0), Term(0)),
+        let prev_index = progress.next_index.previous();
+        let prev_log = match self.log.term(prev_index) {
+            Some(prev_term) if prev_index <= leader.flushed => {
+                EntryId { index: prev_index, term: prev_term }
+            }
+            Some(_) | None => EntryId::default(),
         };
-        progress.sent_commit = commit;
+        progress.sent_commit = leader_commit;
         let entries = Vec::new();
-        out.send(peer, Message::AppendEntries { term, previous, entries, commit, round });
+        out.send(
+            peer,
+            Message::AppendEntries(AppendEntries { term, prev_log, entries, leader_commit, round }),
+        );
     }
 
     pub(crate) fn send_commit_index(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
-        let commit = self.commit;
+        let commit = self.commit_index;
         if self.progress(peer).is_some_and(|progress| progress.sent_commit < commit) {
             self.send_empty_append(peer, out);
         }
@@ -218,29 +197,29 @@ impl Raft {
         }
     }
 
-    pub(crate) fn on_appended(
+    pub(crate) fn on_append_entries_response(
         &mut self,
         from: NodeId,
-        (term, round): (Term, u64),
-        outcome: Result<Index, Mismatch>,
+        response: AppendEntriesResponse,
         out: &mut Outbox<Self>,
     ) {
-        if self.term < term {
+        let AppendEntriesResponse { term, round, outcome } = response;
+        if self.current_term < term {
             return self.become_follower(term, None, out);
         }
-        let outcome =
-            outcome.map_err(|mismatch| (mismatch.previous, self.next_after_mismatch(mismatch)));
-        let current = term == self.term;
+        let outcome = outcome
+            .map_err(|mismatch| (mismatch.prev_log_index, self.next_after_mismatch(mismatch)));
+        let current = term == self.current_term;
         let Role::Leader(leader) = &mut self.role else { return };
         let flushed = leader.flushed;
         let Some(progress) = leader.progress.get_mut(&from).filter(|_| current) else { return };
         progress.last_heard = self.now;
         progress.round = progress.round.max(round);
         match outcome {
-            Ok(matched) if matched <= flushed => progress.on_matched(matched),
+            Ok(match_index) if match_index <= flushed => progress.on_matched(match_index),
             // The member cannot have entries that were never sent.
             Ok(_) => self.ignored += 1,
-            Err((previous, next)) if progress.matched < previous => progress.probe_from(next),
+            Err((previous, next)) if progress.match_index < previous => progress.probe_from(next),
             // A late response from before the logs matched.
             Err(_) => (),
         }
@@ -253,32 +232,33 @@ impl Raft {
 
     /// Returns the next entry to send after a mismatch, skipping a whole term at a time.
     fn next_after_mismatch(&self, mismatch: Mismatch) -> Index {
-        let next = match mismatch.term {
-            None => mismatch.first,
+        let next = match mismatch.conflict_term {
+            None => mismatch.conflict_index,
             Some(term) => {
                 let last = self.log.last_up_to_term(term);
                 if self.log.term(last) == Some(term) {
                     last.next()
                 } else {
-                    mismatch.first.min(last.next())
+                    mismatch.conflict_index.min(last.next())
                 }
             }
         };
-        next.min(mismatch.previous)
+        next.min(mismatch.prev_log_index)
     }
 
     /// Only entries of this term are committed by counting (3.6.2).
     pub(crate) fn advance_commit(&mut self, out: &mut Outbox<Self>) {
         let Role::Leader(leader) = &self.role else { return };
-        let committed = self.majority_reached(leader, leader.flushed, |progress| progress.matched);
-        if committed <= self.commit || self.log.term(committed) != Some(self.term) {
+        let committed =
+            self.majority_reached(leader, leader.flushed, |progress| progress.match_index);
+        if committed <= self.commit_index || self.log.term(committed) != Some(self.current_term) {
             return;
         }
         // `uncommitted` does not include entries of earlier leaders.
-        let counted = self.commit.next().max(leader.first).0..=committed.0;
+        let counted = self.commit_index.next().max(leader.term_start).0..=committed.0;
         let freed = counted.filter_map(|at| self.log.get(Index(at)));
         let freed = freed.map(|entry| size(entry)).sum::<usize>();
-        self.commit = committed;
+        self.commit_index = committed;
         let leader = self.as_leader().expect("this node is the leader");
         leader.uncommitted -= freed;
         if !std::mem::replace(&mut leader.commit_armed, true) {
@@ -306,35 +286,35 @@ impl Raft {
         let (now, deadline) = (self.now, self.store.next_deadline());
         let Some(leader) = self.as_leader() else { return };
         if deadline.is_some_and(|deadline| deadline <= leader.clock.read(now)) {
-            self.append(Payload::Nothing, None, out);
+            self.append(Payload::Noop, None, out);
         } else {
             self.arm_expiry_timer(out);
         }
     }
 
     pub(crate) fn apply(&mut self, out: &mut Outbox<Self>) {
-        while self.applied < self.commit {
-            let index = self.applied.next();
+        while self.last_applied < self.commit_index {
+            let index = self.last_applied.next();
             let entry = self.log.get(index).expect("committed entries are in the log").clone();
             let command = match &entry.payload {
                 Payload::Command(command) => Some(command),
                 Payload::Configuration(next) => {
                     self.notify_if_removed(next, out);
-                    out.notify(Notification::Settled(next.clone()));
+                    out.notify(Notification::ConfigurationCommitted(next.clone()));
                     None
                 }
-                Payload::Nothing => None,
+                Payload::Noop => None,
             };
-            let (answer, events) = self.store.apply(index, entry.time, command);
-            self.applied = index;
-            self.working_term = self.working_term.max(entry.term);
+            let (response, events) = self.store.apply(index, entry.time, command);
+            self.last_applied = index;
+            self.last_stable_term = self.last_stable_term.max(entry.term);
             if !events.is_empty() {
-                out.notify(Notification::Changed(events));
+                out.notify(Notification::KeysChanged(events));
             }
-            self.answer_caller(&entry, answer, out);
+            self.respond_to_caller(&entry, response, out);
         }
         self.drop_old_configurations();
-        self.answer_applied_reads(out);
+        self.serve_applied_reads(out);
         self.compact_when_due(out);
     }
 }

@@ -1,150 +1,54 @@
-//! Snapshots: taking them, sending them in pieces, and installing received ones (section 5).
+//! Snapshots: taking them, sending them in chunks, and installing received ones (section 5).
 
-use std::collections::{BTreeMap, VecDeque};
-use std::iter::Peekable;
 use std::sync::Arc;
 
 use protocol::{NodeId, Outbox};
 
 use crate::log::Log;
 use crate::progress::SendMode;
-use crate::store::{Assembly, Parts};
+use crate::snapshot_transfer::{IncomingSnapshot, OutgoingSnapshot};
 use crate::{
-    Configuration, Index, Message, Notification, Occurrence, Piece, Raft, Record, Refusal,
-    Snapshot, Term,
+    AppendEntriesResponse, EntryId, Error, InstallSnapshot, InstallSnapshotResponse, Message,
+    Notification, Raft, Record, ServerEvent, Snapshot,
 };
 
-/// The maximum number of unacknowledged pieces.
-const PIECES_LIMIT: usize = 8;
 /// The smallest log, in bytes, that triggers a snapshot.
 const MIN_LOG_BYTES: usize = 4 << 20;
 /// The largest log before a snapshot, in bytes, however large the store is.
 const MAX_LOG_BYTES: usize = 64 << 20;
 /// A snapshot keeps this fraction of the log, so that lagging members can catch up from it.
-const KEPT_DIVISOR: usize = 4;
-
-#[derive(Debug)]
-pub(crate) struct OutgoingSnapshot {
-    pub(crate) last: (Index, Term),
-    configuration: Option<Arc<Configuration>>,
-    parts: Peekable<Parts>,
-    /// The next piece that the member needs; the first in `window`.
-    wanted: u64,
-    /// Unacknowledged pieces, and whether each is the last.
-    window: VecDeque<(Piece, bool)>,
-    /// The number of pieces in the window that were sent.
-    sent: usize,
-    /// Whether a piece was acknowledged since the last heartbeat.
-    progressed: bool,
-    /// Whether the member requested an earlier piece since the last heartbeat.
-    restarted: bool,
-}
-
-impl OutgoingSnapshot {
-    fn new(snapshot: &Snapshot) -> Self {
-        Self {
-            last: snapshot.last,
-            configuration: Some(snapshot.configuration.clone()),
-            parts: snapshot.store.parts().peekable(),
-            wanted: 0,
-            window: VecDeque::new(),
-            sent: 0,
-            progressed: true,
-            restarted: false,
-        }
-    }
-
-    fn on_acknowledged(&mut self, wanted: u64) {
-        self.restarted |= wanted < self.wanted;
-        while self.wanted < wanted && self.sent > 0 {
-            self.window.pop_front();
-            self.sent -= 1;
-            self.wanted += 1;
-            self.progressed = true;
-        }
-    }
-
-    fn next(&mut self, term: Term) -> Option<Message> {
-        if self.sent == self.window.len() && self.window.len() < PIECES_LIMIT {
-            let piece = match self.configuration.take() {
-                Some(configuration) => Piece::Configuration(configuration),
-                None => Piece::Store(self.parts.next()?),
-            };
-            let done = self.parts.peek().is_none();
-            self.window.push_back((piece, done));
-        }
-        let (piece, done) = self.window.get(self.sent)?.clone();
-        let number = self.wanted + self.sent as u64;
-        self.sent += 1;
-        Some(Message::InstallSnapshot { term, last: self.last, number, piece, done })
-    }
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct IncomingSnapshot {
-    last: (Index, Term),
-    wanted: u64,
-    configuration: Option<Arc<Configuration>>,
-    assembly: Assembly,
-    /// Pieces that arrived out of order, and whether each is the last.
-    early: BTreeMap<u64, (Piece, bool)>,
-}
-
-impl IncomingSnapshot {
-    /// Adds a piece, and processes pieces in order. Returns whether the snapshot is complete.
-    fn receive(&mut self, number: u64, piece: (Piece, bool)) -> Result<bool, &'static str> {
-        if !(self.wanted..self.wanted + PIECES_LIMIT as u64).contains(&number) {
-            return Ok(false);
-        }
-        self.early.insert(number, piece);
-        while let Some((piece, done)) = self.early.remove(&self.wanted) {
-            self.wanted += 1;
-            match piece {
-                Piece::Configuration(configuration) => self.configuration = Some(configuration),
-                Piece::Store(part) => self.assembly.add(part)?,
-            }
-            if done {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    fn finish(self) -> Result<Snapshot, &'static str> {
-        let configuration = self.configuration.ok_or("it has no members")?;
-        Ok(Snapshot { last: self.last, configuration, store: self.assembly.finish()? })
-    }
-}
+const RETAINED_DIVISOR: usize = 4;
 
 impl Raft {
     /// A server that joins has no configuration until it applies the first entry with one.
     pub(crate) fn can_compact(&self) -> bool {
-        self.snapshot < self.applied && !self.configuration_at(self.applied).members.is_empty()
+        self.snapshot_index < self.last_applied
+            && !self.configuration_at(self.last_applied).members.is_empty()
     }
 
     pub(crate) fn compact_when_due(&mut self, out: &mut Outbox<Self>) {
         let limit = usize::try_from(self.store.counts().bytes / 2).unwrap_or(usize::MAX);
         let limit = limit.clamp(MIN_LOG_BYTES, MAX_LOG_BYTES).min(self.config.log_bytes);
         if self.log.bytes() > limit && self.can_compact() {
-            self.compact(limit / KEPT_DIVISOR, out);
+            self.compact(limit / RETAINED_DIVISOR, out);
         }
     }
 
-    /// Takes a snapshot and removes the log before it, except for the last `kept` bytes.
-    pub(crate) fn compact(&mut self, kept: usize, out: &mut Outbox<Self>) {
+    /// Takes a snapshot and removes the log before it, except for the last `retained_bytes` bytes.
+    pub(crate) fn compact(&mut self, retained_bytes: usize, out: &mut Outbox<Self>) {
         let snapshot = self.current_snapshot();
-        self.snapshot = snapshot.last.0;
+        self.snapshot_index = snapshot.last.index;
         out.persist(Record::Compact(Arc::new(snapshot)));
-        out.notify(Notification::Occurred(Occurrence::Compacted(self.snapshot)));
-        self.log.compact(kept, self.applied);
+        out.notify(Notification::Event(ServerEvent::SnapshotTaken(self.snapshot_index)));
+        self.log.compact(retained_bytes, self.last_applied);
         self.drop_old_configurations();
     }
 
     fn current_snapshot(&self) -> Snapshot {
-        let term = self.log.term(self.applied).expect("the last applied entry is in the log");
+        let term = self.log.term(self.last_applied).expect("the last applied entry is in the log");
         Snapshot {
-            last: (self.applied, term),
-            configuration: self.configuration_at(self.applied),
+            last: EntryId { index: self.last_applied, term },
+            configuration: self.configuration_at(self.last_applied),
             store: self.store.clone(),
         }
     }
@@ -154,11 +58,11 @@ impl Raft {
         if let Some(progress) = self.progress(peer) {
             progress.mode = SendMode::Snapshot(Box::new(outgoing));
         }
-        self.send_pieces(peer, out);
+        self.send_chunks(peer, out);
     }
 
-    fn send_pieces(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
-        let term = self.term;
+    fn send_chunks(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
+        let term = self.current_term;
         if let Some(progress) = self.progress(peer)
             && let SendMode::Snapshot(outgoing) = &mut progress.mode
         {
@@ -169,7 +73,7 @@ impl Raft {
     }
 
     /// Called at each heartbeat. Starts over with a new snapshot if the member restarted.
-    pub(crate) fn resend_pieces(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
+    pub(crate) fn resend_chunks(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
         if let Some(progress) = self.progress(peer)
             && let SendMode::Snapshot(outgoing) = &mut progress.mode
         {
@@ -182,52 +86,60 @@ impl Raft {
                 outgoing.sent = 0;
             }
         }
-        self.send_pieces(peer, out);
+        self.send_chunks(peer, out);
     }
 
-    pub(crate) fn on_installing(
+    pub(crate) fn on_install_snapshot_response(
         &mut self,
         from: NodeId,
-        (term, last, wanted): (Term, Index, u64),
+        response: InstallSnapshotResponse,
         out: &mut Outbox<Self>,
     ) {
-        if term > self.term {
+        let InstallSnapshotResponse { term, last_included_index, next_chunk } = response;
+        if term > self.current_term {
             return self.become_follower(term, None, out);
         }
-        if term < self.term {
+        if term < self.current_term {
             return;
         }
         let now = self.now;
         if let Some(progress) = self.progress(from) {
             progress.last_heard = now;
             if let SendMode::Snapshot(outgoing) = &mut progress.mode
-                && outgoing.last.0 == last
+                && outgoing.last.index == last_included_index
             {
-                outgoing.on_acknowledged(wanted);
+                outgoing.on_acknowledged(next_chunk);
             }
         }
-        self.send_pieces(from, out);
+        self.send_chunks(from, out);
     }
 
     pub(crate) fn on_install_snapshot(
         &mut self,
         from: NodeId,
-        (term, last, number): (Term, (Index, Term), u64),
-        (piece, done): (Piece, bool),
+        request: InstallSnapshot,
         out: &mut Outbox<Self>,
     ) {
+        let InstallSnapshot { term, last_included, chunk_index, chunk, done } = request;
         if !self.accept_leader(from, term, out) {
             return;
         }
-        if last.0 <= self.applied {
-            let outcome = Ok(self.applied);
-            return out.send(from, Message::Appended { term: self.term, round: 0, outcome });
+        if last_included.index <= self.last_applied {
+            let outcome = Ok(self.last_applied);
+            return out.send(
+                from,
+                Message::AppendEntriesResponse(AppendEntriesResponse {
+                    term: self.current_term,
+                    round: 0,
+                    outcome,
+                }),
+            );
         }
-        if self.incoming.as_ref().is_none_or(|incoming| incoming.last != last) {
-            self.incoming = Some(IncomingSnapshot { last, ..IncomingSnapshot::default() });
+        if self.incoming.as_ref().is_none_or(|incoming| incoming.last != last_included) {
+            self.incoming = Some(IncomingSnapshot::new(last_included));
         }
-        let incoming = self.incoming.as_mut().expect("it was just made");
-        match incoming.receive(number, (piece, done)) {
+        let incoming = self.incoming.as_mut().expect("it was just created");
+        match incoming.receive(chunk_index, (chunk, done)) {
             Ok(true) => return self.install(from, out),
             Ok(false) => (),
             Err(_) => {
@@ -235,8 +147,15 @@ impl Raft {
                 self.incoming = None;
             }
         }
-        let wanted = self.incoming.as_ref().map_or(0, |incoming| incoming.wanted);
-        out.send(from, Message::Installing { term: self.term, last: last.0, wanted });
+        let next_chunk = self.incoming.as_ref().map_or(0, |incoming| incoming.next_chunk);
+        out.send(
+            from,
+            Message::InstallSnapshotResponse(InstallSnapshotResponse {
+                term: self.current_term,
+                last_included_index: last_included.index,
+                next_chunk,
+            }),
+        );
     }
 
     fn install(&mut self, from: NodeId, out: &mut Outbox<Self>) {
@@ -246,24 +165,31 @@ impl Raft {
         };
         let snapshot = Arc::new(snapshot);
         out.persist(Record::Install(snapshot.clone()));
-        let (last, term) = snapshot.last;
-        let within = self.waiting.extract_if(.., |(_, index), _| *index <= last);
+        let EntryId { index: last, term } = snapshot.last;
+        let within = self.pending.extract_if(.., |(_, index), _| *index <= last);
         for (_, origin) in within.collect::<Vec<_>>() {
-            self.reject(origin, Refusal::Unknown, out);
+            self.reject(origin, Error::Unknown, out);
         }
         self.reject_before(term, out);
         self.restore(&snapshot);
-        out.notify(Notification::Occurred(Occurrence::Installed(snapshot.last.0)));
-        out.notify(Notification::Settled(snapshot.configuration.clone()));
-        out.notify(Notification::Configured(self.configuration().clone()));
-        self.answer_applied_reads(out);
-        let outcome = Ok(snapshot.last.0);
-        out.send(from, Message::Appended { term: self.term, round: 0, outcome });
+        out.notify(Notification::Event(ServerEvent::SnapshotInstalled(snapshot.last.index)));
+        out.notify(Notification::ConfigurationCommitted(snapshot.configuration.clone()));
+        out.notify(Notification::ConfigurationChanged(self.configuration().clone()));
+        self.serve_applied_reads(out);
+        let outcome = Ok(snapshot.last.index);
+        out.send(
+            from,
+            Message::AppendEntriesResponse(AppendEntriesResponse {
+                term: self.current_term,
+                round: 0,
+                outcome,
+            }),
+        );
     }
 
     /// Keeps the log after the snapshot if it continues from there.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot) {
-        let (index, term) = snapshot.last;
+        let EntryId { index, term } = snapshot.last;
         if self.log.term(index) == Some(term) {
             self.log.compact(0, index);
         } else if self.log.first() <= index.next() {
@@ -273,9 +199,9 @@ impl Raft {
         self.configurations.retain(|(at, _)| index < *at);
         self.configurations.insert(0, (index, snapshot.configuration.clone()));
         self.store = snapshot.store.clone();
-        self.snapshot = index;
-        self.applied = index;
-        self.working_term = self.working_term.max(term);
-        self.commit = self.commit.max(index);
+        self.snapshot_index = index;
+        self.last_applied = index;
+        self.last_stable_term = self.last_stable_term.max(term);
+        self.commit_index = self.commit_index.max(index);
     }
 }

@@ -10,13 +10,13 @@
 //! Sessions follow Ongaro's dissertation, section 6.3.
 //!
 //! Not included: access control, transactions over several keys, and old values outside the
-//! history. PendingRequests must validate commands with [`check`] before proposing them.
+//! history. Callers must validate commands with [`check`] before proposing them.
 
+mod chunks;
 mod history;
 mod leases;
 mod limits;
 mod pages;
-mod parts;
 mod sessions;
 
 use std::fmt::{self, Debug};
@@ -28,12 +28,12 @@ use std::time::Duration;
 use protocol::Trace;
 use serde::Serialize;
 
+pub use self::chunks::{StoreBuilder, StoreChunk, StoreChunks};
 use self::history::History;
 use self::leases::Leases;
 pub(crate) use self::limits::take_within;
 pub use self::limits::{check, check_query};
 use self::pages::Pages;
-pub use self::parts::{Assembly, Part, Parts};
 pub use self::sessions::Session;
 use self::sessions::Sessions;
 use crate::{Index, Time};
@@ -49,21 +49,22 @@ pub const KEY_LIMIT: usize = 4 << 10;
 pub const VALUE_LIMIT: usize = 1 << 20;
 /// The maximum number of open sessions; opening another closes the one idle for longest.
 pub const SESSIONS_LIMIT: usize = 10_000;
-/// The maximum number of answers kept for one session; the oldest are dropped first.
-pub const ANSWERS_LIMIT: usize = 256;
-/// The maximum size of one session's answers, in bytes. A single answer may be larger.
-pub const ANSWER_BYTES_LIMIT: usize = 1 << 20;
-/// The maximum size of all answers, in bytes. Beyond it, the sessions idle for longest are closed.
+/// The maximum number of responses kept for one session; the oldest are dropped first.
+pub const RESPONSES_LIMIT: usize = 256;
+/// The maximum size of one session's responses, in bytes. A single response may be larger.
+pub const RESPONSE_BYTES_LIMIT: usize = 1 << 20;
+/// The maximum size of all responses, in bytes. Beyond it, the sessions idle for longest are
+/// closed.
 pub const SESSIONS_BYTES_LIMIT: usize = 32 << 20;
 /// The time after which an idle session expires.
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The maximum size of the history, in bytes, including a constant per event.
 pub const HISTORY_BYTES_LIMIT: usize = 4 << 20;
-/// The maximum size of keys and values in a [`Part`], in bytes. A single item may be larger.
-pub const PART_BYTES: usize = 128 << 10;
-/// The maximum number of items in one answer.
+/// The maximum size of keys and values in a [`StoreChunk`], in bytes. A single item may be larger.
+pub const CHUNK_BYTES: usize = 128 << 10;
+/// The maximum number of items in one response.
 pub const RANGE_LIMIT: usize = 10_000;
-/// The maximum size of keys and values in one answer, in bytes. A single item may be larger.
+/// The maximum size of keys and values in one response, in bytes. A single item may be larger.
 pub const RANGE_BYTES_LIMIT: usize = 1 << 20;
 /// The shortest and the longest time to live of a lease.
 pub const TTL_LIMITS: (Duration, Duration) =
@@ -83,7 +84,7 @@ pub struct SessionId(pub u64);
 #[derive(Clone, PartialEq, Eq)]
 pub struct Command {
     /// Identifies the command within a session. A retried command without it runs again.
-    pub ordinal: Option<Ordinal>,
+    pub session_sequence: Option<SessionSequence>,
     /// The change to make.
     pub action: Action,
     /// The trace it belongs to.
@@ -92,26 +93,29 @@ pub struct Command {
 
 impl From<Action> for Command {
     fn from(action: Action) -> Self {
-        Self { ordinal: None, action, trace: Trace::default() }
+        Self { session_sequence: None, action, trace: Trace::default() }
     }
 }
 
 /// Omits the trace, which is meaningless to a reader.
 impl Debug for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { ordinal, action, trace: _ } = self;
-        f.debug_struct("Command").field("ordinal", ordinal).field("action", action).finish()
+        let Self { session_sequence, action, trace: _ } = self;
+        f.debug_struct("Command")
+            .field("session_sequence", session_sequence)
+            .field("action", action)
+            .finish()
     }
 }
 
 /// The position of a command in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ordinal {
+pub struct SessionSequence {
     /// The session.
     pub session: SessionId,
-    /// The number of the command, starting at 1. A retry has the same number.
+    /// The sequence number of the command, starting at 1. A retry has the same number.
     pub sequence: u64,
-    /// The client has the answers up to and including this number.
+    /// The client has the responses up to and including this number.
     pub acknowledged: u64,
 }
 
@@ -197,7 +201,7 @@ pub enum Query {
         prefix: Key,
         /// Returns only keys after this one.
         after: Option<Key>,
-        /// The maximum number of items. The answer is also limited to [`RANGE_BYTES_LIMIT`].
+        /// The maximum number of items. The response is also limited to [`RANGE_BYTES_LIMIT`].
         limit: usize,
     },
     /// One lease.
@@ -206,7 +210,7 @@ pub enum Query {
 
 /// The result of a command or a query.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum StoreResponse {
     /// The key was set.
     Put {
         /// The new version.
@@ -222,7 +226,7 @@ pub enum Answer {
         previous: Option<Index>,
     },
     /// The condition did not hold. Contains the current item.
-    Unmet(Option<Item>),
+    ConditionFailed(Option<Item>),
     /// The lease was granted.
     Granted(LeaseId, Duration),
     /// The lease was renewed for its full time to live.
@@ -237,8 +241,8 @@ pub enum Answer {
     NoLease(LeaseId),
     /// The session has expired: this command had no effect, and earlier ones are unknown.
     NoSession(SessionId),
-    /// The command had no effect now, and the answer to its first run is gone.
-    Forgotten,
+    /// The command had no effect now, and the response to its first run is gone.
+    ResponseDiscarded,
     /// The state of the key.
     Item(Option<Item>),
     /// Keys in order, and whether more follow.
@@ -301,9 +305,10 @@ pub struct Store {
 
 impl Store {
     /// Applies one entry: advances the clock to `time`, expires leases and sessions, then runs the
-    /// command if there is one. Returns the answer to the command and all changes in order.
+    /// command if there is one. Returns the response to the command and all changes in order.
     ///
-    /// If both the condition and the lease of a put are wrong, the answer is [`Answer::Unmet`].
+    /// If both the condition and the lease of a put are wrong, the response is
+    /// [`StoreResponse::ConditionFailed`].
     ///
     /// # Panics
     ///
@@ -313,31 +318,33 @@ impl Store {
         index: Index,
         time: Time,
         command: Option<&Command>,
-    ) -> (Option<Answer>, Vec<Arc<Event>>) {
-        assert!(self.history.last() < index, "{index:?} is carried out out of order");
+    ) -> (Option<StoreResponse>, Vec<Arc<Event>>) {
+        assert!(self.history.last() < index, "{index:?} is applied out of order");
         let mut events = Vec::new();
         self.time = self.time.max(time);
         while let Some(lease) = self.leases.expired(self.time) {
             self.end_lease(index, lease, &mut events);
         }
         self.sessions.expire(self.time);
-        let answer = command.map(|command| self.apply_once(index, command, &mut events));
+        let response = command.map(|command| self.apply_once(index, command, &mut events));
         events.iter().for_each(|event| self.history.push(event.clone()));
         self.history.trim();
-        (answer, events)
+        (response, events)
     }
 
-    /// Answers a query.
-    pub fn query(&self, query: &Query) -> Answer {
+    /// Executes a query.
+    pub fn query(&self, query: &Query) -> StoreResponse {
         match query {
-            Query::Get(key) => Answer::Item(self.items.get(key).cloned()),
+            Query::Get(key) => StoreResponse::Item(self.items.get(key).cloned()),
             Query::Range { prefix, after, limit } => {
                 self.query_range(prefix, after.as_ref(), *limit)
             }
-            Query::Lease(id) => self.leases.by_id.get(id).map_or(Answer::NoLease(*id), |lease| {
-                let left = lease.deadline.since(self.time);
-                Answer::Lease { ttl: lease.ttl, left, keys: lease.keys }
-            }),
+            Query::Lease(id) => {
+                self.leases.by_id.get(id).map_or(StoreResponse::NoLease(*id), |lease| {
+                    let left = lease.deadline.since(self.time);
+                    StoreResponse::Lease { ttl: lease.ttl, left, keys: lease.keys }
+                })
+            }
         }
     }
 
@@ -371,9 +378,10 @@ impl Store {
         }
     }
 
-    /// Splits the current state into parts for an [`Assembly`]. The parts are created on demand.
-    pub fn parts(&self) -> Parts {
-        Parts::new(self.clone())
+    /// Splits the current state into chunks for a [`StoreBuilder`]. The chunks are created on
+    /// demand.
+    pub fn chunks(&self) -> StoreChunks {
+        StoreChunks::new(self.clone())
     }
 
     /// Runs a command unless its session shows that it already ran or must not run.
@@ -382,14 +390,14 @@ impl Store {
         index: Index,
         command: &Command,
         events: &mut Vec<Arc<Event>>,
-    ) -> Answer {
-        let Some(ordinal) = command.ordinal else {
+    ) -> StoreResponse {
+        let Some(session_sequence) = command.session_sequence else {
             return self.apply_action(index, &command.action, events);
         };
-        self.sessions.check_repeat(ordinal, self.time).unwrap_or_else(|| {
-            let answer = self.apply_action(index, &command.action, events);
-            self.sessions.record_answer(ordinal, &answer);
-            answer
+        self.sessions.check_duplicate(session_sequence, self.time).unwrap_or_else(|| {
+            let response = self.apply_action(index, &command.action, events);
+            self.sessions.record_response(session_sequence, &response);
+            response
         })
     }
 
@@ -398,7 +406,7 @@ impl Store {
         index: Index,
         action: &Action,
         events: &mut Vec<Arc<Event>>,
-    ) -> Answer {
+    ) -> StoreResponse {
         match action {
             Action::Put { key, value, lease, condition } => {
                 self.check_condition(key, condition).unwrap_or_else(|| {
@@ -410,46 +418,46 @@ impl Store {
             Action::Delete { key, condition } => {
                 self.check_condition(key, condition).unwrap_or_else(|| {
                     let previous = self.delete(index, key, false, events);
-                    Answer::Deleted { version: index, previous }
+                    StoreResponse::Deleted { version: index, previous }
                 })
             }
             Action::Grant(ttl) => {
                 let id = LeaseId(index.0);
                 self.leases.insert(id, *ttl, self.time.after(*ttl));
-                Answer::Granted(id, *ttl)
+                StoreResponse::Granted(id, *ttl)
             }
             Action::KeepAlive(id) => {
                 let ttl = self.leases.renew(*id, self.time);
-                ttl.map_or(Answer::NoLease(*id), |ttl| Answer::KeptAlive(*id, ttl))
+                ttl.map_or(StoreResponse::NoLease(*id), |ttl| StoreResponse::KeptAlive(*id, ttl))
             }
-            Action::Revoke(id) => {
-                self.end_lease(index, *id, events).map_or(Answer::NoLease(*id), Answer::Revoked)
-            }
+            Action::Revoke(id) => self
+                .end_lease(index, *id, events)
+                .map_or(StoreResponse::NoLease(*id), StoreResponse::Revoked),
             Action::OpenSession => {
                 let id = SessionId(index.0);
                 self.sessions.open(id, self.time);
-                Answer::Opened(id)
+                StoreResponse::Opened(id)
             }
-            Action::CloseSession(id) if self.sessions.close(*id) => Answer::Closed,
-            Action::CloseSession(id) => Answer::NoSession(*id),
+            Action::CloseSession(id) if self.sessions.close(*id) => StoreResponse::Closed,
+            Action::CloseSession(id) => StoreResponse::NoSession(*id),
         }
     }
 
-    /// Returns the answer if the condition does not hold.
-    fn check_condition(&self, key: &Key, condition: &Condition) -> Option<Answer> {
+    /// Returns the response if the condition does not hold.
+    fn check_condition(&self, key: &Key, condition: &Condition) -> Option<StoreResponse> {
         // Most commands have no condition, and then the key is not looked up.
         if *condition == Condition::Always {
             return None;
         }
         let item = self.items.get(key);
-        (!condition.holds(item)).then(|| Answer::Unmet(item.cloned()))
+        (!condition.holds(item)).then(|| StoreResponse::ConditionFailed(item.cloned()))
     }
 
-    fn put(&mut self, key: &Key, item: Item, events: &mut Vec<Arc<Event>>) -> Answer {
+    fn put(&mut self, key: &Key, item: Item, events: &mut Vec<Arc<Event>>) -> StoreResponse {
         if let Some(lease) = item.lease
             && !self.leases.attach(lease, key)
         {
-            return Answer::NoLease(lease);
+            return StoreResponse::NoLease(lease);
         }
         let version = item.version;
         self.bytes += item.value.len() as u64;
@@ -473,7 +481,7 @@ impl Store {
         }
         let key = key.clone();
         events.push(Arc::new(Event { version, key, item: Some(item), expired: false }));
-        Answer::Put { version, previous: before.map(|item| item.version) }
+        StoreResponse::Put { version, previous: before.map(|item| item.version) }
     }
 
     fn delete(
@@ -506,7 +514,7 @@ impl Store {
         Some(keys.len() as u64)
     }
 
-    fn query_range(&self, prefix: &Key, after: Option<&Key>, limit: usize) -> Answer {
+    fn query_range(&self, prefix: &Key, after: Option<&Key>, limit: usize) -> StoreResponse {
         let from = match after {
             Some(after) if prefix <= after => Bound::Excluded(after),
             Some(_) | None => Bound::Included(prefix),
@@ -515,7 +523,7 @@ impl Store {
         let size = |(key, item): &(&Key, &Item)| key.len() + item.value.len();
         let (items, more) = take_within(items, limit, RANGE_BYTES_LIMIT, size);
         let items = items.into_iter().map(|(key, item)| (key.clone(), item.clone())).collect();
-        Answer::Items(items, more)
+        StoreResponse::Items(items, more)
     }
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use protocol::NodeId;
 use serde::Serialize;
 
+use crate::leader::Leader;
 use crate::progress::SendMode;
-use crate::replication::Leader;
 use crate::store::Counts;
-use crate::{Index, Raft, Role, Standing, Term};
+use crate::{ElectionTimer, Index, MemberRole, Raft, Role, Term};
 
 /// Silences shorter than this many heartbeats are reported as 0, because heartbeats jitter.
 const MIN_SILENCE: u32 = 2;
@@ -19,7 +19,7 @@ const COARSE_SILENCE: u32 = 20;
 /// The observable state of a server. Its serialized form stays equal while nothing happens.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct View {
-    /// Its identity.
+    /// The id of the server.
     pub id: NodeId,
     /// `follower`, `pre_candidate`, `candidate` or `leader`.
     pub role: &'static str,
@@ -61,7 +61,7 @@ pub struct ElectionView {
     /// The timeout for which it was armed.
     pub timeout_ms: u64,
     /// The time since it was armed, in whole heartbeats; 0 while heartbeats reset it regularly.
-    pub quiet_ms: u64,
+    pub elapsed_ms: u64,
     /// The heartbeat interval.
     pub heartbeat_ms: u64,
 }
@@ -69,20 +69,20 @@ pub struct ElectionView {
 /// A member, as seen by this server.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct MemberView {
-    /// Its identity.
+    /// The id of the member.
     pub id: NodeId,
     /// Its address.
     pub address: String,
     /// Its role in elections and commits.
-    pub standing: Standing,
+    pub role: MemberRole,
     /// The last entry known to match the leader's log; none unless this server leads.
     pub matched: Option<Index>,
     /// The time since its last message; none unless this server leads.
     #[serde(skip)]
     pub silent_ms: Option<u64>,
-    /// The same in whole heartbeats, and 0 while it responds to them.
+    /// The same in whole heartbeats, and 0 while the member responds to them.
     #[serde(rename = "silent_ms")]
-    pub quiet_ms: Option<u64>,
+    pub rounded_silent_ms: Option<u64>,
     /// Whether it is receiving a snapshot.
     pub snapshot: bool,
 }
@@ -93,7 +93,7 @@ pub struct Stats {
     /// Its current term.
     pub term: Term,
     /// Whether it leads.
-    pub leads: bool,
+    pub is_leader: bool,
     /// The first entry of its log in memory.
     pub first: Index,
     /// The last entry of its log.
@@ -105,7 +105,7 @@ pub struct Stats {
     /// The size of its own uncommitted entries, in bytes.
     pub uncommitted: usize,
     /// The number of requests that wait for entries, for the leader, and for heartbeat rounds.
-    pub waiting: [usize; 3],
+    pub pending: [usize; 3],
 }
 
 impl Raft {
@@ -119,20 +119,20 @@ impl Raft {
         let pending_reads = leader.map_or(0, |leader| leader.pending_reads.len());
         let forwarded = self.forwarded.len() + self.reads.count();
         Stats {
-            term: self.term,
-            leads: leader.is_some(),
+            term: self.current_term,
+            is_leader: leader.is_some(),
             first: self.log.first(),
-            last: self.log.last().0,
-            applied: self.applied,
+            last: self.log.last().index,
+            applied: self.last_applied,
             log_bytes: self.log.bytes(),
             uncommitted: leader.map_or(0, |leader| leader.uncommitted),
-            waiting: [self.waiting.len(), forwarded, pending_reads],
+            pending: [self.pending.len(), forwarded, pending_reads],
         }
     }
 
     /// Rounds a silence to whole heartbeats, so that views change only when heartbeats are missing.
-    fn quiet_ms(&self, silence: Duration) -> u64 {
-        let heartbeat = self.config.heartbeat.max(Duration::from_millis(1));
+    fn round_to_heartbeats(&self, silence: Duration) -> u64 {
+        let heartbeat = self.config.heartbeat_interval.max(Duration::from_millis(1));
         let heartbeats = silence.as_nanos() / heartbeat.as_nanos();
         let heartbeats = match u32::try_from(heartbeats).unwrap_or(u32::MAX) {
             ..MIN_SILENCE => 0,
@@ -143,11 +143,11 @@ impl Raft {
     }
 
     fn election(&self, now: Duration) -> Option<ElectionView> {
-        let (set, period) = self.timer;
+        let ElectionTimer { armed_at, period } = self.election_timer;
         self.leadership().is_none().then(|| ElectionView {
             timeout_ms: milliseconds(period),
-            quiet_ms: self.quiet_ms(now.saturating_sub(set)),
-            heartbeat_ms: milliseconds(self.config.heartbeat),
+            elapsed_ms: self.round_to_heartbeats(now.saturating_sub(armed_at)),
+            heartbeat_ms: milliseconds(self.config.heartbeat_interval),
         })
     }
 
@@ -161,11 +161,12 @@ impl Raft {
             members.push(MemberView {
                 id: *id,
                 address: member.address.to_string(),
-                standing: member.standing,
-                matched: progress.map(|progress| progress.matched).or(own),
+                role: member.role,
+                matched: progress.map(|progress| progress.match_index).or(own),
                 silent_ms: silent.map(milliseconds),
-                quiet_ms: silent.map(|silence| self.quiet_ms(silence)),
-                snapshot: progress.is_some_and(|of| matches!(of.mode, SendMode::Snapshot(_))),
+                rounded_silent_ms: silent.map(|silence| self.round_to_heartbeats(silence)),
+                snapshot: progress
+                    .is_some_and(|progress| matches!(progress.mode, SendMode::Snapshot(_))),
             });
         }
         View {
@@ -176,19 +177,19 @@ impl Raft {
                 Role::Candidate(_) => "candidate",
                 Role::Leader(_) => "leader",
             },
-            term: self.term,
+            term: self.current_term,
             leader: self.leader,
-            vote: self.vote,
+            vote: self.voted_for,
             votes: match &self.role {
                 Role::PreCandidate(votes) | Role::Candidate(votes) => votes.clone(),
                 Role::Follower | Role::Leader(_) => BTreeSet::new(),
             },
             election: self.election(now),
             first: self.log.first(),
-            last: self.log.last().0,
-            commit: self.commit,
-            applied: self.applied,
-            snapshot: self.snapshot,
+            last: self.log.last().index,
+            commit: self.commit_index,
+            applied: self.last_applied,
+            snapshot: self.snapshot_index,
             log_bytes: self.log.bytes(),
             store: self.store.counts(),
             members,
@@ -219,42 +220,47 @@ mod tests {
     use rand::rngs::StdRng;
 
     use super::*;
-    use crate::{Config, Configuration, Member, Message, Timer};
+    use crate::{AppendEntries, Config, Configuration, EntryId, Member, Message, Timer};
 
     fn ms(milliseconds: u64) -> Duration {
         Duration::from_millis(milliseconds)
     }
 
     fn receive_heartbeat(raft: &mut Raft, now: Duration) {
-        let (term, previous, commit) = (Term(1), (Index(0), Term(0)), Index(0));
-        let heartbeat =
-            Message::AppendEntries { term, previous, entries: Vec::new(), commit, round: 0 };
+        let (term, previous, commit) = (Term(1), EntryId::default(), Index(0));
+        let heartbeat = Message::AppendEntries(AppendEntries {
+            term,
+            prev_log: previous,
+            entries: Vec::new(),
+            leader_commit: commit,
+            round: 0,
+        });
         raft.step(now, Input::Message(NodeId(2), heartbeat), &mut Outbox::default());
     }
 
     #[test]
     fn view_changes_only_while_heartbeats_are_missing() {
-        let member = Member { address: "host:1".into(), standing: Standing::Voter };
+        let member = Member { address: "host:1".into(), role: MemberRole::Voter };
         let members = [1, 2, 3].map(|id| (NodeId(id), member.clone())).into();
-        let (config, random) = (Config::of(NodeId(1)), StdRng::seed_from_u64(7));
+        let (config, random) = (Config::new(NodeId(1)), StdRng::seed_from_u64(7));
         let mut raft = Raft::new(config, Configuration { members }, Vec::new(), random);
         raft.step(ms(0), Input::Start, &mut Outbox::default());
         receive_heartbeat(&mut raft, ms(10));
-        let calm = raft.view_at(ms(11));
+        let steady = raft.view_at(ms(11));
         for beat in 1..=100 {
             // Heartbeats arrive with jitter.
             let now = ms(10 + beat * 50 + beat * 7 % 20);
-            assert_eq!(raft.view_at(now), calm, "before the heartbeat at {now:?}");
+            assert_eq!(raft.view_at(now), steady, "before the heartbeat at {now:?}");
             receive_heartbeat(&mut raft, now);
-            assert_eq!(raft.view_at(now), calm, "after it");
+            assert_eq!(raft.view_at(now), steady, "after it");
         }
         let last = ms(5_010);
-        let quiet = |raft: &Raft, now| raft.view_at(now).election.expect("it follows").quiet_ms;
+        let elapsed = |raft: &Raft, now| raft.view_at(now).election.expect("it follows").elapsed_ms;
         let silences = [99, 100, 149, 150, 999, 1_000, 1_999, 2_000];
-        let shown = silences.map(|silence| quiet(&raft, last + ms(silence)));
+        let shown = silences.map(|silence| elapsed(&raft, last + ms(silence)));
         assert_eq!(shown, [0, 100, 100, 150, 950, 1_000, 1_000, 2_000]);
         let now = last + ms(2_000);
         raft.step(now, Input::Timeout(Timer::Election), &mut Outbox::default());
-        assert_eq!((raft.view_at(now).role, quiet(&raft, now)), ("pre_candidate", 0));
+        assert_eq!((raft.view_at(now).role, elapsed(&raft, now)), ("pre_candidate", 0));
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_protocol::linear::{History, OperationId};
-use raft_protocol::store::{Action, Answer, Condition, Item, Query, Store};
+use raft_protocol::linearizability::{History, OperationId};
+use raft_protocol::store::{Action, Condition, Item, Query, Store, StoreResponse};
 use raft_protocol::{Index, Time};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -22,28 +22,28 @@ impl Recorder {
         Duration::from_millis(self.now)
     }
 
-    fn act(&mut self, action: Action) -> OperationId {
+    fn write(&mut self, action: Action) -> OperationId {
         let at = self.tick();
-        self.history.act(1, at, action)
+        self.history.write(1, at, action)
     }
 
-    fn answer(&mut self, id: OperationId, answer: Answer) {
+    fn respond(&mut self, id: OperationId, response: StoreResponse) {
         let at = self.tick();
-        self.history.answer(id, at, answer);
+        self.history.complete(id, at, response);
     }
 
-    fn complete(&mut self, action: Action, answer: Answer) {
-        let id = self.act(action);
-        self.answer(id, answer);
+    fn complete(&mut self, action: Action, response: StoreResponse) {
+        let id = self.write(action);
+        self.respond(id, response);
     }
 
     fn read(&mut self, item: Option<Item>) {
         let at = self.tick();
         let id = self.history.get(2, at, b"k"[..].into());
-        self.answer(id, Answer::Item(item));
+        self.respond(id, StoreResponse::Item(item));
     }
 
-    fn fails(&self) -> String {
+    fn expect_violation(&self) -> String {
         self.history.check().expect_err("this cannot be explained").explanation
     }
 }
@@ -53,8 +53,8 @@ fn put(value: &str) -> Action {
     Action::Put { key, value, lease: None, condition: Condition::Always }
 }
 
-fn set(version: u64, previous: impl Into<Option<u64>>) -> Answer {
-    Answer::Put { version: Index(version), previous: previous.into().map(Index) }
+fn set(version: u64, previous: impl Into<Option<u64>>) -> StoreResponse {
+    StoreResponse::Put { version: Index(version), previous: previous.into().map(Index) }
 }
 
 fn item(value: &str, version: u64, created: u64) -> Option<Item> {
@@ -68,10 +68,10 @@ fn stale_read_is_detected() {
     recorder.complete(put("a"), set(1, None));
     recorder.complete(put("b"), set(2, 1));
     recorder.read(item("a", 1, 1));
-    let why = recorder.fails();
+    let why = recorder.expect_violation();
     assert_eq!(
         why,
-        "no order explains the answers for key k\n\
+        "no order explains the responses for key k\n\
          it was absent at first; then\n    \
          0.001 to 0.002 client 1 put k a: set at version 1, absent before\n\
          it is a of version 1, and must stay so for\n    \
@@ -82,7 +82,7 @@ fn stale_read_is_detected() {
 }
 
 #[test]
-fn first_of_several_contradictions_is_reduced() {
+fn first_of_several_violations_is_minimized() {
     let mut recorder = Recorder::default();
     recorder.complete(put("a"), set(1, None));
     recorder.read(item("a", 1, 1));
@@ -90,20 +90,20 @@ fn first_of_several_contradictions_is_reduced() {
         // The item was lost.
         recorder.complete(put("b"), set(version, None));
     }
-    let contradiction = recorder.history.check().expect_err("this cannot be explained");
-    let needed = recorder.history.smallest_part(&contradiction);
+    let violation = recorder.history.check().expect_err("this cannot be explained");
+    let needed = recorder.history.minimal_counterexample(&violation);
     assert_eq!(needed, [1, 2].map(OperationId));
 }
 
 #[test]
 fn read_of_a_rejected_write_is_detected() {
     let mut recorder = Recorder::default();
-    let refused = recorder.act(put("a"));
-    recorder.history.refuse(refused);
+    let rejected = recorder.write(put("a"));
+    recorder.history.reject(rejected);
     recorder.read(None);
     recorder.history.check().expect("this can be explained");
     recorder.read(item("a", 1, 1));
-    recorder.fails();
+    recorder.expect_violation();
 }
 
 #[test]
@@ -111,13 +111,13 @@ fn versions_against_real_time_are_detected() {
     let mut recorder = Recorder::default();
     recorder.complete(put("a"), set(5, None));
     recorder.complete(put("b"), set(4, None));
-    assert!(recorder.fails().contains("against the order"));
+    assert!(recorder.expect_violation().contains("real-time order"));
 
     let mut recorder = Recorder::default();
-    let [first, second] = [recorder.act(put("a")), recorder.act(put("b"))];
-    recorder.answer(first, set(5, None));
-    recorder.answer(second, set(5, None));
-    assert!(recorder.fails().contains("the same version"));
+    let [first, second] = [recorder.write(put("a")), recorder.write(put("b"))];
+    recorder.respond(first, set(5, None));
+    recorder.respond(second, set(5, None));
+    assert!(recorder.expect_violation().contains("the same version"));
 }
 
 #[test]
@@ -132,10 +132,10 @@ fn wrong_creation_version_is_detected() {
 }
 
 #[test]
-fn answer_of_another_type_is_detected() {
+fn response_of_another_type_is_detected() {
     let mut recorder = Recorder::default();
-    recorder.complete(put("a"), Answer::Item(None));
-    assert!(recorder.fails().contains("no answer to that"));
+    recorder.complete(put("a"), StoreResponse::Item(None));
+    assert!(recorder.expect_violation().contains("does not fit the request"));
 }
 
 struct Parameters {
@@ -156,23 +156,23 @@ struct SequentialStore {
 
 #[derive(Clone)]
 enum Request {
-    Do(Action),
+    Write(Action),
     Get(Vec<u8>),
 }
 
 impl SequentialStore {
-    fn execute(&mut self, request: &Request) -> Answer {
+    fn execute(&mut self, request: &Request) -> StoreResponse {
         let action = match request {
             Request::Get(key) => return self.store.query(&Query::Get(key[..].into())),
-            Request::Do(action) => action.clone().into(),
+            Request::Write(action) => action.clone().into(),
         };
         self.version += 1;
-        let (answer, _) = self.store.apply(Index(self.version), Time(0), Some(&action));
-        answer.expect("a command has an answer")
+        let (response, _) = self.store.apply(Index(self.version), Time(0), Some(&action));
+        response.expect("a command has a response")
     }
 }
 
-fn draw(random: &mut StdRng, parameters: &Parameters, newest: u64) -> Request {
+fn random_request(random: &mut StdRng, parameters: &Parameters, newest: u64) -> Request {
     let key = random.random_range(0..parameters.keys).to_string().into_bytes();
     let value = |random: &mut StdRng| -> raft_protocol::store::Value {
         random.random_range(0..parameters.values).to_string().into_bytes().into()
@@ -185,19 +185,19 @@ fn draw(random: &mut StdRng, parameters: &Parameters, newest: u64) -> Request {
     };
     match random.random_range(0..5) {
         0 | 1 => Request::Get(key),
-        2 => Request::Do(Action::Delete { key: key.into(), condition }),
+        2 => Request::Write(Action::Delete { key: key.into(), condition }),
         _ => {
             let value = value(random);
-            Request::Do(Action::Put { key: key.into(), value, lease: None, condition })
+            Request::Write(Action::Put { key: key.into(), value, lease: None, condition })
         }
     }
 }
 
-/// An operation, and the moments of its call and its answer.
+/// An operation, and the times of its invocation and its response.
 struct Operation {
     request: Request,
-    called: usize,
-    answered: Option<(usize, Answer)>,
+    invoked: usize,
+    completed: Option<(usize, StoreResponse)>,
 }
 
 /// Simulates concurrent clients of a correct store.
@@ -205,8 +205,8 @@ fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
     let mut store = SequentialStore::default();
     let mut operations: Vec<Operation> = Vec::new();
     let mut now = 0;
-    // The pending operation of each client, and its answer once executed.
-    let mut waiting: Vec<Option<(usize, Option<Answer>)>> = vec![None; parameters.clients];
+    // The pending operation of each client, and its response once executed.
+    let mut waiting: Vec<Option<(usize, Option<StoreResponse>)>> = vec![None; parameters.clients];
     let mut given_up = Vec::new();
     while operations.len() < parameters.operations || waiting.iter().any(Option::is_some) {
         if !given_up.is_empty() && random.random_bool(0.2) {
@@ -217,8 +217,8 @@ fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
         waiting[client] = match waiting[client].take() {
             None if operations.len() == parameters.operations => None,
             None => {
-                let request = draw(random, parameters, store.version);
-                operations.push(Operation { request, called: now, answered: None });
+                let request = random_request(random, parameters, store.version);
+                operations.push(Operation { request, invoked: now, completed: None });
                 now += 1;
                 Some((operations.len() - 1, None))
             }
@@ -229,11 +229,11 @@ fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
                 None
             }
             Some((number, None)) => {
-                let answer = store.execute(&operations[number].request);
-                Some((number, Some(answer)))
+                let response = store.execute(&operations[number].request);
+                Some((number, Some(response)))
             }
-            Some((number, Some(answer))) => {
-                operations[number].answered = Some((now, answer));
+            Some((number, Some(response))) => {
+                operations[number].completed = Some((now, response));
                 now += 1;
                 None
             }
@@ -243,22 +243,22 @@ fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
 }
 
 fn history_of(operations: &[Operation]) -> History {
-    let mut moments = BTreeMap::new();
+    let mut events = BTreeMap::new();
     for (number, operation) in operations.iter().enumerate() {
-        moments.insert(operation.called, (number, None));
-        if let Some((at, answer)) = &operation.answered {
-            moments.insert(*at, (number, Some(answer)));
+        events.insert(operation.invoked, (number, None));
+        if let Some((at, response)) = &operation.completed {
+            events.insert(*at, (number, Some(response)));
         }
     }
     let mut history = History::default();
-    for (at, (number, answer)) in moments {
+    for (at, (number, response)) in events {
         let at = Duration::from_millis(at as u64);
-        if let Some(answer) = answer {
-            history.answer(OperationId(number), at, Answer::clone(answer));
+        if let Some(response) = response {
+            history.complete(OperationId(number), at, StoreResponse::clone(response));
             continue;
         }
         let id = match operations[number].request.clone() {
-            Request::Do(action) => history.act(1, at, action),
+            Request::Write(action) => history.write(1, at, action),
             Request::Get(key) => history.get(2, at, key.into()),
         };
         assert_eq!(id, OperationId(number));
@@ -266,37 +266,38 @@ fn history_of(operations: &[Operation]) -> History {
     history
 }
 
-/// Changes one answer at random. Returns false if it stayed the same.
+/// Changes one response at random. Returns false if it stayed the same.
 fn corrupt(random: &mut StdRng, operations: &mut [Operation]) -> bool {
-    let answers = operations.iter().enumerate().filter_map(|(number, operation)| {
-        let (at, answer) = operation.answered.clone()?;
-        Some((at, number, answer))
+    let responses = operations.iter().enumerate().filter_map(|(number, operation)| {
+        let (at, response) = operation.completed.clone()?;
+        Some((at, number, response))
     });
-    let mut answers = answers.collect::<Vec<_>>();
-    answers.sort_by_key(|(at, ..)| *at);
-    let Some((at, number, before)) = answers.choose(random).cloned() else { return false };
+    let mut responses = responses.collect::<Vec<_>>();
+    responses.sort_by_key(|(at, ..)| *at);
+    let Some((at, number, before)) = responses.choose(random).cloned() else { return false };
     let nearby = |version: Index, random: &mut StdRng| {
         Index(if random.random() { version.0 + 1 } else { version.0.saturating_sub(1) })
     };
-    let after = if let Answer::Put { version, previous: Some(previous) } = before {
-        Answer::Put { version, previous: Some(nearby(previous, random)) }
-    } else if let Answer::Put { version, .. } = before {
-        Answer::Put { version: nearby(version, random), previous: None }
-    } else if let Answer::Deleted { version, .. } = before {
-        Answer::Deleted { version, previous: Some(version) }
+    let after = if let StoreResponse::Put { version, previous: Some(previous) } = before {
+        StoreResponse::Put { version, previous: Some(nearby(previous, random)) }
+    } else if let StoreResponse::Put { version, .. } = before {
+        StoreResponse::Put { version: nearby(version, random), previous: None }
+    } else if let StoreResponse::Deleted { version, .. } = before {
+        StoreResponse::Deleted { version, previous: Some(version) }
     } else {
-        let reads = answers.iter().map(|(.., answer)| answer);
-        let others = reads.filter(|other| matches!(other, Answer::Item(_)) && **other != before);
+        let reads = responses.iter().map(|(.., response)| response);
+        let others =
+            reads.filter(|other| matches!(other, StoreResponse::Item(_)) && **other != before);
         others.collect::<Vec<_>>().choose(random).map_or(before.clone(), |other| (*other).clone())
     };
     let is_changed = before != after;
-    operations[number].answered = Some((at, after));
+    operations[number].completed = Some((at, after));
     is_changed
 }
 
 #[test]
 fn correct_histories_pass_and_corrupted_ones_fail() {
-    let (mut surfaced, mut corrupted, mut failed) = (0, 0, 0);
+    let (mut took_effect, mut corrupted, mut failed) = (0, 0, 0);
     for seed in 0..2_000 {
         let random = &mut StdRng::seed_from_u64(seed);
         let parameters = Parameters {
@@ -308,7 +309,7 @@ fn correct_histories_pass_and_corrupted_ones_fail() {
         };
         let mut operations = simulate(random, &parameters);
         match history_of(&operations).check() {
-            Ok(checked) => surfaced += checked.surfaced,
+            Ok(checked) => took_effect += checked.took_effect,
             Err(why) => panic!("seed {seed}: {}", why.explanation),
         }
         if corrupt(random, &mut operations) {
@@ -316,9 +317,9 @@ fn correct_histories_pass_and_corrupted_ones_fail() {
             failed += usize::from(history_of(&operations).check().is_err());
         }
     }
-    assert!(100 < surfaced, "{surfaced} unknown operations surfaced");
+    assert!(100 < took_effect, "{took_effect} unknown operations took effect");
     assert!(1_000 < corrupted, "{corrupted} histories were corrupted");
-    // The rest are still valid: concurrent operations allow several answers.
+    // The rest are still valid: concurrent operations allow several responses.
     assert!(corrupted * 9 < failed * 10, "{failed} of {corrupted} failed");
 }
 
@@ -330,58 +331,65 @@ struct BruteForce<'a> {
 
 impl<'a> BruteForce<'a> {
     fn new(operations: &'a [Operation]) -> Self {
-        let highest = operations.iter().filter_map(|operation| match operation.answered {
-            Some((_, Answer::Put { version, .. } | Answer::Deleted { version, .. })) => {
-                Some(version.0)
-            }
-            Some((_, Answer::Item(Some(Item { version, .. })))) => Some(version.0),
+        let highest = operations.iter().filter_map(|operation| match operation.completed {
+            Some((
+                _,
+                StoreResponse::Put { version, .. } | StoreResponse::Deleted { version, .. },
+            )) => Some(version.0),
+            Some((_, StoreResponse::Item(Some(Item { version, .. })))) => Some(version.0),
             _ => None,
         });
         let ceiling = highest.max().unwrap_or_default() + operations.len() as u64;
         Self { operations, ceiling }
     }
 
-    fn holds(&self) -> bool {
+    fn is_linearizable(&self) -> bool {
         self.continues(&mut vec![false; self.operations.len()], &SequentialStore::default())
     }
 
     fn continues(&self, done: &mut Vec<bool>, store: &SequentialStore) -> bool {
         let pending = self.operations.iter().zip(done.iter()).filter(|(_, done)| !**done);
-        let deadlines = pending.filter_map(|(operation, _)| Some(operation.answered.as_ref()?.0));
+        let deadlines = pending.filter_map(|(operation, _)| Some(operation.completed.as_ref()?.0));
         let Some(deadline) = deadlines.min() else { return true };
         (0..done.len()).any(|next| {
-            let Operation { request, called, answered } = &self.operations[next];
-            if done[next] || deadline < *called {
+            let Operation { request, invoked, completed } = &self.operations[next];
+            if done[next] || deadline < *invoked {
                 return false;
             }
             done[next] = true;
-            // A mutation has the version in its answer, and a read takes none.
-            let versions = match answered {
-                Some((_, Answer::Put { version, .. } | Answer::Deleted { version, .. })) => {
-                    version.0.max(1) - 1..version.0
-                }
+            // A mutation has the version in its response, and a read takes none.
+            let versions = match completed {
+                Some((
+                    _,
+                    StoreResponse::Put { version, .. } | StoreResponse::Deleted { version, .. },
+                )) => version.0.max(1) - 1..version.0,
                 Some(_) => store.version..store.version + 1,
                 None => store.version..self.ceiling,
             };
-            let holds = versions.filter(|before| store.version <= *before).any(|before| {
-                let mut then = SequentialStore { version: before, ..store.clone() };
-                let answer = then.execute(request);
-                let changed = matches!(answer, Answer::Put { .. } | Answer::Deleted { .. });
-                if !changed {
-                    then.version = store.version;
-                }
-                let fits = answered.as_ref().map_or(changed, |(_, expected)| *expected == answer);
-                fits && self.continues(done, &then)
-            });
+            let is_linearizable =
+                versions.filter(|before| store.version <= *before).any(|before| {
+                    let mut then = SequentialStore { version: before, ..store.clone() };
+                    let response = then.execute(request);
+                    let changed = matches!(
+                        response,
+                        StoreResponse::Put { .. } | StoreResponse::Deleted { .. }
+                    );
+                    if !changed {
+                        then.version = store.version;
+                    }
+                    let fits =
+                        completed.as_ref().map_or(changed, |(_, expected)| *expected == response);
+                    fits && self.continues(done, &then)
+                });
             done[next] = false;
-            holds
+            is_linearizable
         })
     }
 }
 
 #[test]
 fn short_histories_match_a_brute_force_search() {
-    let (mut held, mut failed) = (0, 0);
+    let (mut passed, mut failed) = (0, 0);
     for seed in 0..20_000 {
         let random = &mut StdRng::seed_from_u64(seed);
         let parameters = Parameters {
@@ -395,11 +403,15 @@ fn short_histories_match_a_brute_force_search() {
         for _ in 0..random.random_range(0..3) {
             corrupt(random, &mut operations);
         }
-        let judged = history_of(&operations).check();
-        assert_eq!(judged.is_ok(), BruteForce::new(&operations).holds(), "seed {seed}: {judged:?}");
-        if judged.is_ok() { held += 1 } else { failed += 1 }
+        let result = history_of(&operations).check();
+        assert_eq!(
+            result.is_ok(),
+            BruteForce::new(&operations).is_linearizable(),
+            "seed {seed}: {result:?}"
+        );
+        if result.is_ok() { passed += 1 } else { failed += 1 }
     }
-    assert!(500 < held && 500 < failed, "{held} held, {failed} failed");
+    assert!(500 < passed && 500 < failed, "{passed} passed, {failed} failed");
 }
 
 #[test]
@@ -408,8 +420,8 @@ fn long_history_with_unknown_operations_is_checked() {
     let parameters =
         Parameters { clients: 16, keys: 1, values: 1_000, operations: 20_000, given_up: 0.02 };
     let mut operations = simulate(random, &parameters);
-    let checked = history_of(&operations).check().expect("it is true");
-    assert!(200 < checked.unknown && 50 < checked.surfaced, "{checked:?}");
+    let checked = history_of(&operations).check().expect("the history is linearizable");
+    assert!(200 < checked.unknown && 50 < checked.took_effect, "{checked:?}");
     while !corrupt(random, &mut operations) {}
-    history_of(&operations).check().expect_err("it is false");
+    history_of(&operations).check().expect_err("the history is corrupted");
 }

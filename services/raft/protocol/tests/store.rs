@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use protocol::Trace;
 use raft_protocol::store::{
-    ANSWER_BYTES_LIMIT, ANSWERS_LIMIT, Action, Answer, Assembly, Command, Compacted, Condition,
-    Counts, Event, HISTORY_BYTES_LIMIT, Item, Key, LeaseId, Ordinal, Parts, Query,
-    RANGE_BYTES_LIMIT, SESSION_TIMEOUT, SESSIONS_BYTES_LIMIT, SESSIONS_LIMIT, Session, SessionId,
-    Store, VALUE_LIMIT, Value, check,
+    Action, Command, Compacted, Condition, Counts, Event, HISTORY_BYTES_LIMIT, Item, Key, LeaseId,
+    Query, RANGE_BYTES_LIMIT, RESPONSE_BYTES_LIMIT, RESPONSES_LIMIT, SESSION_TIMEOUT,
+    SESSIONS_BYTES_LIMIT, SESSIONS_LIMIT, Session, SessionId, SessionSequence, Store, StoreBuilder,
+    StoreChunks, StoreResponse, VALUE_LIMIT, Value, check,
 };
 use raft_protocol::{Index, Time};
 use rand::rngs::StdRng;
@@ -33,7 +33,7 @@ impl Reference {
         index: Index,
         time: Time,
         command: Option<&Command>,
-    ) -> (Option<Answer>, Vec<Arc<Event>>) {
+    ) -> (Option<StoreResponse>, Vec<Arc<Event>>) {
         self.time = self.time.max(time);
         let mut events = Vec::new();
         let mut due: Vec<_> = self.leases.iter().map(|(id, lease)| (lease.1, *id)).collect();
@@ -47,7 +47,7 @@ impl Reference {
         if self.sessions.len() < sessions {
             self.limits.insert("idle session");
         }
-        let answer = command.map(|command| self.apply_once(index, command, &mut events));
+        let response = command.map(|command| self.apply_once(index, command, &mut events));
         self.events.extend(events.iter().cloned());
         let size = |event: &Arc<Event>| {
             128 + event.key.len() + event.item.as_ref().map_or(0, |item| item.value.len())
@@ -59,7 +59,7 @@ impl Reference {
             let several = self.events.len() + 1 < before;
             self.limits.insert(if several { "history of several keys" } else { "history" });
         }
-        (answer, events)
+        (response, events)
     }
 
     fn apply_once(
@@ -67,51 +67,62 @@ impl Reference {
         index: Index,
         command: &Command,
         events: &mut Vec<Arc<Event>>,
-    ) -> Answer {
-        let Some(Ordinal { session: id, sequence, acknowledged }) = command.ordinal else {
-            return self.act(index, &command.action, events);
+    ) -> StoreResponse {
+        let Some(SessionSequence { session: id, sequence, acknowledged }) =
+            command.session_sequence
+        else {
+            return self.apply_action(index, &command.action, events);
         };
-        let Some(session) = self.sessions.get_mut(&id) else { return Answer::NoSession(id) };
+        let Some(session) = self.sessions.get_mut(&id) else { return StoreResponse::NoSession(id) };
         session.used = self.time;
-        session.forgotten = session.forgotten.max(acknowledged);
-        let forgotten = session.forgotten;
-        session.answers.retain(|number, _| forgotten < *number);
-        if sequence <= forgotten {
-            return Answer::Forgotten;
+        session.discarded = session.discarded.max(acknowledged);
+        let discarded = session.discarded;
+        session.responses.retain(|number, _| discarded < *number);
+        if sequence <= discarded {
+            return StoreResponse::ResponseDiscarded;
         }
-        if let Some(answer) = session.answers.get(&sequence) {
-            return answer.clone();
+        if let Some(response) = session.responses.get(&sequence) {
+            return response.clone();
         }
-        let answer = self.act(index, &command.action, events);
+        let response = self.apply_action(index, &command.action, events);
         if let Some(session) = self.sessions.get_mut(&id) {
-            session.answers.insert(sequence, answer.clone());
-            let held = |session: &Session| -> usize {
-                let values = session.answers.values().map(|answer| {
-                    if let Answer::Unmet(Some(item)) = answer { item.value.len() } else { 0 }
+            session.responses.insert(sequence, response.clone());
+            let stored_bytes = |session: &Session| -> usize {
+                let values = session.responses.values().map(|response| {
+                    if let StoreResponse::ConditionFailed(Some(item)) = response {
+                        item.value.len()
+                    } else {
+                        0
+                    }
                 });
                 values.sum()
             };
-            while ANSWERS_LIMIT < session.answers.len()
-                || (ANSWER_BYTES_LIMIT < held(session) && session.answers.len() != 1)
+            while RESPONSES_LIMIT < session.responses.len()
+                || (RESPONSE_BYTES_LIMIT < stored_bytes(session) && session.responses.len() != 1)
             {
-                let many = ANSWERS_LIMIT < session.answers.len();
-                self.limits.insert(if many { "answers" } else { "size of answers" });
-                session.forgotten = session.answers.pop_first().expect("there is one").0;
+                let many = RESPONSES_LIMIT < session.responses.len();
+                self.limits.insert(if many { "responses" } else { "size of responses" });
+                session.discarded = session.responses.pop_first().expect("there is one").0;
             }
         }
-        answer
+        response
     }
 
-    fn act(&mut self, index: Index, action: &Action, events: &mut Vec<Arc<Event>>) -> Answer {
+    fn apply_action(
+        &mut self,
+        index: Index,
+        action: &Action,
+        events: &mut Vec<Arc<Event>>,
+    ) -> StoreResponse {
         let version = index;
         match action {
             Action::Put { key, condition, .. } | Action::Delete { key, condition }
                 if !self.holds(key, condition) =>
             {
-                Answer::Unmet(self.items.get(key).cloned())
+                StoreResponse::ConditionFailed(self.items.get(key).cloned())
             }
             Action::Put { lease: Some(lease), .. } if !self.leases.contains_key(lease) => {
-                Answer::NoLease(*lease)
+                StoreResponse::NoLease(*lease)
             }
             Action::Put { key, value, lease, condition: _ } => {
                 let previous = self.items.get(key).cloned();
@@ -120,7 +131,7 @@ impl Reference {
                 self.items.insert(key.clone(), item.clone());
                 let key = key.clone();
                 events.push(Arc::new(Event { version, key, item: Some(item), expired: false }));
-                Answer::Put { version, previous: previous.map(|item| item.version) }
+                StoreResponse::Put { version, previous: previous.map(|item| item.version) }
             }
             Action::Delete { key, condition: _ } => {
                 let previous = self.items.remove(key).map(|item| item.version);
@@ -128,32 +139,32 @@ impl Reference {
                     let key = key.clone();
                     events.push(Arc::new(Event { version, key, item: None, expired: false }));
                 }
-                Answer::Deleted { version, previous }
+                StoreResponse::Deleted { version, previous }
             }
             Action::Grant(ttl) => {
                 self.leases.insert(LeaseId(index.0), (*ttl, self.time.after(*ttl)));
-                Answer::Granted(LeaseId(index.0), *ttl)
+                StoreResponse::Granted(LeaseId(index.0), *ttl)
             }
             Action::KeepAlive(id) => match self.leases.get_mut(id) {
                 Some((ttl, deadline)) => {
                     *deadline = self.time.after(*ttl);
-                    Answer::KeptAlive(*id, *ttl)
+                    StoreResponse::KeptAlive(*id, *ttl)
                 }
-                None => Answer::NoLease(*id),
+                None => StoreResponse::NoLease(*id),
             },
             Action::Revoke(id) if self.leases.contains_key(id) => {
-                Answer::Revoked(self.end(index, *id, events))
+                StoreResponse::Revoked(self.end(index, *id, events))
             }
-            Action::Revoke(id) => Answer::NoLease(*id),
+            Action::Revoke(id) => StoreResponse::NoLease(*id),
             Action::OpenSession => {
                 let id = SessionId(index.0);
-                let answers = BTreeMap::new();
-                self.sessions.insert(id, Session { id, used: self.time, forgotten: 0, answers });
-                Answer::Opened(id)
+                let responses = BTreeMap::new();
+                self.sessions.insert(id, Session { id, used: self.time, discarded: 0, responses });
+                StoreResponse::Opened(id)
             }
             Action::CloseSession(id) => match self.sessions.remove(id) {
-                Some(_) => Answer::Closed,
-                None => Answer::NoSession(*id),
+                Some(_) => StoreResponse::Closed,
+                None => StoreResponse::NoSession(*id),
             },
         }
     }
@@ -170,8 +181,9 @@ impl Reference {
 
     fn end(&mut self, version: Index, id: LeaseId, events: &mut Vec<Arc<Event>>) -> u64 {
         self.leases.remove(&id);
-        let of_it = |(_, item): &(&Key, &Item)| item.lease == Some(id);
-        let keys: Vec<_> = self.items.iter().filter(of_it).map(|(key, _)| key.clone()).collect();
+        let is_attached = |(_, item): &(&Key, &Item)| item.lease == Some(id);
+        let keys: Vec<_> =
+            self.items.iter().filter(is_attached).map(|(key, _)| key.clone()).collect();
         for key in &keys {
             self.items.remove(key);
             let key = key.clone();
@@ -180,9 +192,9 @@ impl Reference {
         keys.len() as u64
     }
 
-    fn query(&self, query: &Query) -> Answer {
+    fn query(&self, query: &Query) -> StoreResponse {
         match query {
-            Query::Get(key) => Answer::Item(self.items.get(key).cloned()),
+            Query::Get(key) => StoreResponse::Item(self.items.get(key).cloned()),
             Query::Range { prefix, after, limit } => {
                 let mut all: Vec<_> = self.items.clone().into_iter().collect();
                 all.retain(|(key, _)| key.starts_with(prefix));
@@ -197,15 +209,15 @@ impl Reference {
                 }
                 let more = count < all.len();
                 all.truncate(count);
-                Answer::Items(all, more)
+                StoreResponse::Items(all, more)
             }
             Query::Lease(id) => match self.leases.get(id) {
                 Some((ttl, deadline)) => {
                     let keys = self.items.values().filter(|item| item.lease == Some(*id)).count();
                     let left = deadline.since(self.time);
-                    Answer::Lease { ttl: *ttl, left, keys: keys as u64 }
+                    StoreResponse::Lease { ttl: *ttl, left, keys: keys as u64 }
                 }
-                None => Answer::NoLease(*id),
+                None => StoreResponse::NoLease(*id),
             },
         }
     }
@@ -242,7 +254,7 @@ struct Generator {
     /// Distinct values of different lengths, shared to save memory.
     values: Vec<Value>,
     /// The probability that time jumps past the deadlines of leases or sessions.
-    leaps: f64,
+    time_jumps: f64,
 }
 
 impl Generator {
@@ -251,8 +263,8 @@ impl Generator {
         let sizes = if seed.is_multiple_of(2) { &sizes[..] } else { &sizes[..7] };
         let value = |(number, size): (usize, &usize)| vec![number as u8; *size].into();
         let values = sizes.iter().enumerate().map(value).collect();
-        let leaps = if seed.is_multiple_of(3) { 0.0 } else { 0.001 };
-        Self { random: StdRng::seed_from_u64(seed), values, leaps }
+        let time_jumps = if seed.is_multiple_of(3) { 0.0 } else { 0.001 };
+        Self { random: StdRng::seed_from_u64(seed), values, time_jumps }
     }
 
     fn key(&mut self) -> Key {
@@ -264,7 +276,7 @@ impl Generator {
         self.values[self.random.random_range(0..self.values.len())].clone()
     }
 
-    /// Returns one of these identities, or sometimes a missing one.
+    /// Returns one of these ids, or sometimes a missing one.
     fn one_of(&mut self, ids: impl Iterator<Item = u64>) -> u64 {
         let ids: Vec<_> = ids.collect();
         if ids.is_empty() || self.random.random_bool(0.05) {
@@ -311,12 +323,12 @@ impl Generator {
         }
     }
 
-    fn ordinal(&mut self, store: &Reference) -> Ordinal {
+    fn session_sequence(&mut self, store: &Reference) -> SessionSequence {
         // Prefers the oldest sessions, so that some reach their limits.
         let first = store.sessions.keys().take(3).map(|id| id.0);
         let session = SessionId(self.one_of(first));
         let known = store.sessions.get(&session);
-        let last = known.and_then(|it| it.answers.last_key_value()).map_or(0, |(last, _)| *last);
+        let last = known.and_then(|it| it.responses.last_key_value()).map_or(0, |(last, _)| *last);
         let sequence = match self.random.random_range(0..10) {
             // A retried or reordered command.
             0..2 => last.saturating_sub(self.random.random_range(0..20)),
@@ -327,23 +339,23 @@ impl Generator {
             self.random.random_bool(if session.0.is_multiple_of(2) { 0.05 } else { 0.0 });
         let behind = self.random.random_range(0..20);
         let acknowledged = if acknowledges { last.saturating_sub(behind) } else { 0 };
-        Ordinal { session, sequence, acknowledged }
+        SessionSequence { session, sequence, acknowledged }
     }
 
     fn command(&mut self, store: &Reference) -> Option<Command> {
         if self.random.random_bool(0.02) {
             return None;
         }
-        let ordinal = self.random.random_bool(0.5).then(|| self.ordinal(store));
+        let session_sequence = self.random.random_bool(0.5).then(|| self.session_sequence(store));
         let action = self.action(store);
         assert_eq!(check(&action), Ok(()));
-        Some(Command { ordinal, action, trace: Trace::default() })
+        Some(Command { session_sequence, action, trace: Trace::default() })
     }
 
     fn time(&mut self, time: Time) -> Time {
-        let leaps = self.random.random_bool(self.leaps);
+        let time_jumps = self.random.random_bool(self.time_jumps);
         match self.random.random_range(0..10) {
-            _ if leaps => Time(time.0 + self.random.random_range(1_000..4_000_000)),
+            _ if time_jumps => Time(time.0 + self.random.random_range(1_000..4_000_000)),
             0 => Time(time.0.saturating_sub(100)),
             1..6 => time,
             _ => Time(time.0 + self.random.random_range(0..60)),
@@ -365,40 +377,40 @@ impl Generator {
     }
 }
 
-fn assembled(mut parts: Parts) -> Store {
-    let mut assembly = Assembly::default();
-    parts.try_for_each(|part| assembly.add(part)).expect("the parts are valid");
-    assembly.finish().expect("all parts are present")
+fn assembled(mut chunks: StoreChunks) -> Store {
+    let mut builder = StoreBuilder::default();
+    chunks.try_for_each(|chunk| builder.add(chunk)).expect("the chunks are valid");
+    builder.finish().expect("all chunks are present")
 }
 
-/// The kind of an answer, such as `KeptAlive`.
-fn name(answer: &Answer) -> String {
-    let name = format!("{answer:?}");
+/// The kind of a response, such as `KeptAlive`.
+fn name(response: &StoreResponse) -> String {
+    let name = format!("{response:?}");
     name.split(|letter: char| !letter.is_alphabetic()).take(1).collect()
 }
 
-/// Returns the kinds of answers and the limits that were reached.
+/// Returns the kinds of responses and the limits that were reached.
 fn run(seed: u64, steps: u64) -> BTreeSet<String> {
     let mut generator = Generator::new(seed);
     let (mut store, mut reference) = (Store::default(), Reference::default());
     let mut copies = Vec::new();
-    let (mut time, mut met) = (Time(0), BTreeSet::new());
+    let (mut time, mut covered) = (Time(0), BTreeSet::new());
     for index in (1..=steps).map(Index) {
         time = generator.time(time);
         let command = generator.command(&reference);
         let expected = reference.apply(index, time, command.as_ref());
         let actual = store.apply(index, time, command.as_ref());
         assert_eq!(actual, expected, "seed {seed}, {index:?} at {time:?}: {command:?}");
-        met.extend(expected.0.iter().map(name));
+        covered.extend(expected.0.iter().map(name));
         assert_eq!(store.counts(), reference.counts(), "seed {seed}, {index:?}");
         assert_eq!(store.next_deadline(), reference.next_deadline(), "seed {seed}, {index:?}");
         let query = generator.query(&reference);
-        let answer = store.query(&query);
-        assert_eq!(answer, reference.query(&query), "seed {seed}, {query:?}");
-        if let (Query::Range { limit, .. }, Answer::Items(items, true)) = (&query, &answer)
+        let response = store.query(&query);
+        assert_eq!(response, reference.query(&query), "seed {seed}, {query:?}");
+        if let (Query::Range { limit, .. }, StoreResponse::Items(items, true)) = (&query, &response)
             && items.len() < *limit
         {
-            met.insert("size of a range".to_owned());
+            covered.insert("size of a range".to_owned());
         }
         if index.0 % 50 == 0 {
             let version = Index(generator.random.random_range(0..=index.0 + 1));
@@ -406,27 +418,27 @@ fn run(seed: u64, steps: u64) -> BTreeSet<String> {
             assert_eq!(store.history(version), history, "seed {seed}, {version:?}");
         }
         if index.0 % 500 == 0 {
-            let copy = assembled(store.parts());
+            let copy = assembled(store.chunks());
             assert!(copy == store, "seed {seed}, {index:?}: the reassembled store differs");
-            copies.push((store.clone(), store.parts(), assembled(store.parts())));
+            copies.push((store.clone(), store.chunks(), assembled(store.chunks())));
             // Every other time, continues with the reassembled store.
             if index.0 % 1_000 == 0 {
                 store = copy;
             }
         }
     }
-    for (copy, parts, expected) in copies {
-        let parts = assembled(parts);
-        assert!(copy == expected && parts == expected, "seed {seed}: a copy changed");
+    for (copy, chunks, expected) in copies {
+        let chunks = assembled(chunks);
+        assert!(copy == expected && chunks == expected, "seed {seed}: a copy changed");
     }
-    met.extend(reference.limits.iter().map(ToString::to_string));
-    met
+    covered.extend(reference.limits.iter().map(ToString::to_string));
+    covered
 }
 
 #[test]
 fn store_matches_the_reference_implementation() {
-    let met = (0..16).flat_map(|seed| run(seed, 3_000)).collect::<BTreeSet<_>>();
-    assert_eq!(met.len(), 11 + 6, "covered only {met:?}");
+    let covered = (0..16).flat_map(|seed| run(seed, 3_000)).collect::<BTreeSet<_>>();
+    assert_eq!(covered.len(), 11 + 6, "covered only {covered:?}");
 }
 
 #[derive(Default)]
@@ -436,16 +448,23 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn apply(&mut self, time: u64, command: &Command) -> Answer {
+    fn apply(&mut self, time: u64, command: &Command) -> StoreResponse {
         self.last = self.last.next();
-        let (answer, _) = self.store.apply(self.last, Time(time), Some(command));
-        answer.expect("a command has an answer")
+        let (response, _) = self.store.apply(self.last, Time(time), Some(command));
+        response.expect("a command has a response")
     }
 
-    fn ask(&mut self, time: u64, session: u64, numbers: [u64; 2], action: Action) -> Answer {
-        let [sequence, acknowledged] = numbers;
-        let ordinal = Some(Ordinal { session: SessionId(session), sequence, acknowledged });
-        self.apply(time, &Command { ordinal, action, trace: Trace::default() })
+    fn apply_in_session(
+        &mut self,
+        time: u64,
+        session: u64,
+        sequence: u64,
+        acknowledged: u64,
+        action: Action,
+    ) -> StoreResponse {
+        let session_sequence =
+            Some(SessionSequence { session: SessionId(session), sequence, acknowledged });
+        self.apply(time, &Command { session_sequence, action, trace: Trace::default() })
     }
 }
 
@@ -455,7 +474,7 @@ fn put(key: &str, value: &str) -> Action {
 }
 
 #[test]
-fn total_answer_size_limit_closes_idle_sessions() {
+fn total_response_size_limit_closes_idle_sessions() {
     let mut fixture = Fixture::default();
     fixture.apply(0, &put("large", &"x".repeat(VALUE_LIMIT)).into());
     let sessions = (SESSIONS_BYTES_LIMIT / VALUE_LIMIT) as u64;
@@ -463,22 +482,31 @@ fn total_answer_size_limit_closes_idle_sessions() {
         || Action::Delete { key: bytes("large"), condition: Condition::Version(Index(9_999)) };
     // One more session than the limit allows.
     let opened = (0..=sessions).map(|_| {
-        let answer = fixture.apply(0, &Action::OpenSession.into());
-        let Answer::Opened(id) = answer else { panic!("{answer:?}") };
+        let response = fixture.apply(0, &Action::OpenSession.into());
+        let StoreResponse::Opened(id) = response else { panic!("{response:?}") };
         id.0
     });
     let opened = opened.collect::<Vec<_>>();
     for (time, session) in (1..).zip(&opened) {
-        assert!(matches!(fixture.ask(time, *session, [1, 0], absent()), Answer::Unmet(Some(_))));
+        assert!(matches!(
+            fixture.apply_in_session(time, *session, 1, 0, absent()),
+            StoreResponse::ConditionFailed(Some(_))
+        ));
     }
     let first = SessionId(opened[0]);
-    assert_eq!(fixture.ask(99, opened[0], [2, 1], absent()), Answer::NoSession(first));
-    // Acknowledged answers no longer count.
+    assert_eq!(
+        fixture.apply_in_session(99, opened[0], 2, 1, absent()),
+        StoreResponse::NoSession(first)
+    );
+    // Acknowledged responses no longer count.
     for session in &opened[1..] {
-        fixture.ask(100, *session, [2, 1], put("small", "x"));
+        fixture.apply_in_session(100, *session, 2, 1, put("small", "x"));
     }
     assert_eq!(fixture.store.counts().sessions, sessions);
-    assert!(matches!(fixture.ask(101, opened[1], [3, 2], absent()), Answer::Unmet(Some(_))));
+    assert!(matches!(
+        fixture.apply_in_session(101, opened[1], 3, 2, absent()),
+        StoreResponse::ConditionFailed(Some(_))
+    ));
     assert_eq!(fixture.store.counts().sessions, sessions);
 }
 
@@ -489,18 +517,18 @@ fn session_count_limit_closes_idle_sessions() {
         fixture.apply(0, &Action::OpenSession.into());
     }
     // The first session is used again, so the second and third are idle for longest.
-    fixture.ask(1, 1, [1, 0], put("key", "value"));
+    fixture.apply_in_session(1, 1, 1, 0, put("key", "value"));
     for _ in 0..2 {
         fixture.apply(1, &Action::OpenSession.into());
     }
     assert_eq!(fixture.store.counts().sessions, SESSIONS_LIMIT as u64);
-    let mut lives = |session| {
-        let answer = fixture.ask(1, session, [1, 0], put("key", "value"));
-        answer != Answer::NoSession(SessionId(session))
+    let mut is_open = |session| {
+        let response = fixture.apply_in_session(1, session, 1, 0, put("key", "value"));
+        response != StoreResponse::NoSession(SessionId(session))
     };
     let limit = SESSIONS_LIMIT as u64;
     assert_eq!(
-        [1, 2, 3, 4, limit, limit + 2].map(&mut lives),
+        [1, 2, 3, 4, limit, limit + 2].map(&mut is_open),
         [true, false, false, true, true, true]
     );
 }

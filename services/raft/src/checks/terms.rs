@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use command::checks::clock;
 
-/// The most terms in memory. Beyond it, the lowest terms are dropped.
+/// The maximum number of terms in memory. Beyond it, the lowest terms are dropped.
 pub(super) const TERMS_LIMIT: usize = 1_024;
-/// The most leaders that are recorded per term, where two are already an error.
+/// The maximum number of leaders that are recorded per term, where two are already a violation.
 const LEADERS_LIMIT: usize = 4;
 
 #[derive(Debug)]
@@ -23,8 +23,9 @@ struct Term {
     leaders: Vec<LeaderReport>,
     /// Whether a second leader was already reported.
     is_reported: bool,
-    /// The commit index, and the time when it was seen.
-    commit: (u64, u64),
+    commit_index: u64,
+    /// When that commit index was seen.
+    commit_seen_at: u64,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +46,8 @@ impl Terms {
         &mut self,
         term: u64,
         leader: u64,
-        (at, started): (u64, u64),
+        at: u64,
+        started: u64,
         by: &str,
     ) {
         let Some(term) = self.entry(term) else { return };
@@ -61,8 +63,8 @@ impl Terms {
 
     pub(super) fn record_commit(&mut self, term: u64, commit: u64, at: u64) {
         let Some(term) = self.entry(term) else { return };
-        if term.commit.0 <= commit {
-            term.commit = (commit, at);
+        if term.commit_index <= commit {
+            (term.commit_index, term.commit_seen_at) = (commit, at);
         }
     }
 
@@ -75,9 +77,9 @@ impl Terms {
         belongs: impl Fn(u64) -> bool,
     ) -> Option<(u64, u64, u64)> {
         let earlier = self.0.range(..term).rev();
-        let mut lacking = earlier.filter(|(_, earlier)| last < earlier.commit.0);
-        let found = lacking.find(|(_, earlier)| belongs(earlier.commit.1));
-        found.map(|(term, earlier)| (*term, earlier.commit.0, earlier.commit.1))
+        let mut lacking = earlier.filter(|(_, earlier)| last < earlier.commit_index);
+        let found = lacking.find(|(_, earlier)| belongs(earlier.commit_seen_at));
+        found.map(|(term, earlier)| (*term, earlier.commit_index, earlier.commit_seen_at))
     }
 
     /// Describes terms with two leaders that a witness connects, each once.
@@ -91,13 +93,18 @@ impl Terms {
                 continue;
             }
             term.leaders.sort_by_key(|report| report.at);
-            let pairs = term.leaders.iter().enumerate().flat_map(|(place, one)| {
-                term.leaders.iter().skip(place + 1).map(move |other| (one, other))
+            let pairs = term.leaders.iter().enumerate().flat_map(|(position, one)| {
+                term.leaders.iter().skip(position + 1).map(move |other| (one, other))
             });
             let mut pairs = pairs.filter(|(one, other)| connected(one.at, other.started));
             let Some((one, other)) = pairs.next() else { continue };
             let describe = |report: &LeaderReport| {
-                format!("node {} led at {}, says {}", report.leader, clock(report.at), report.by)
+                format!(
+                    "node {} led at {}, reported by {}",
+                    report.leader,
+                    clock(report.at),
+                    report.by
+                )
             };
             found.push(format!("term {number}: {}; {}", describe(one), describe(other)));
             term.is_reported = true;

@@ -9,25 +9,25 @@ use testing::checks::{Actor, BEGIN, Stage};
 
 use super::RaftChecks;
 
-/// The view of a server. `marks` are its commit index and its last index.
-fn view(id: u64, role: &str, term: u64, leader: Option<u64>, marks: [u64; 2]) -> Value {
-    let [commit, last] = marks;
+/// The view of a server. `indexes` are its commit index and its last index.
+fn view(id: u64, role: &str, term: u64, leader: Option<u64>, indexes: [u64; 2]) -> Value {
+    let [commit, last] = indexes;
     let matched = |other: u64| (role == "leader").then_some(if other == id { last } else { 0 });
     let member = |other: u64| {
         let matched = matched(other);
-        json!({"id": other, "address": "x", "standing": "voter", "matched": matched})
+        json!({"id": other, "address": "x", "role": "voter", "matched": matched})
     };
     json!({"id": id, "role": role, "term": term, "leader": leader, "vote": leader, "first": 1,
         "last": last, "commit": commit, "applied": commit, "snapshot": 0, "log_bytes": 0,
         "members": [member(1), member(2), member(3)], "change_pending": false, "ignored": 0})
 }
 
-fn follower(id: u64, term: u64, leader: u64, marks: [u64; 2]) -> Actor {
-    Actor::new(&format!("raft/{id}"), view(id, "follower", term, Some(leader), marks))
+fn follower(id: u64, term: u64, leader: u64, indexes: [u64; 2]) -> Actor {
+    Actor::new(&format!("raft/{id}"), view(id, "follower", term, Some(leader), indexes))
 }
 
-fn leader(id: u64, term: u64, marks: [u64; 2]) -> Actor {
-    Actor::new(&format!("raft/{id}"), view(id, "leader", term, Some(id), marks))
+fn leader(id: u64, term: u64, indexes: [u64; 2]) -> Actor {
+    Actor::new(&format!("raft/{id}"), view(id, "leader", term, Some(id), indexes))
 }
 
 fn with(mut actor: Actor, name: &str, value: Value) -> Actor {
@@ -35,7 +35,7 @@ fn with(mut actor: Actor, name: &str, value: Value) -> Actor {
     actor
 }
 
-fn counting(actor: Actor, on: u64, matched: u64) -> Actor {
+fn with_match_index(actor: Actor, on: u64, matched: u64) -> Actor {
     let mut members = actor.view.as_ref().expect("it has one")["members"].clone();
     members[on as usize - 1]["matched"] = matched.into();
     with(actor, "members", members)
@@ -51,16 +51,16 @@ fn restarted(mut actor: Actor, stage: &Stage) -> Actor {
 fn play(stage: &mut Stage) {
     let mut last = 10;
     for term in 1..=3 {
-        let leads = 1 + term % 3;
+        let leader_id = 1 + term % 3;
         for _ in 0..20 {
             last += 3;
             for id in [1, 2, 3] {
                 let old = 3 * (id - 1);
-                let marks: [u64; 2] = [last - old - 3, last - old];
-                let counted = marks[1].saturating_sub(6);
-                let actor = match id == leads {
-                    true => counting(leader(id, term, marks), 1 + id % 3, counted),
-                    false => follower(id, term, leads, marks),
+                let indexes: [u64; 2] = [last - old - 3, last - old];
+                let counted = indexes[1].saturating_sub(6);
+                let actor = match id == leader_id {
+                    true => with_match_index(leader(id, term, indexes), 1 + id % 3, counted),
+                    false => follower(id, term, leader_id, indexes),
                 };
                 stage.see(&actor);
                 stage.pass(300);
@@ -68,9 +68,9 @@ fn play(stage: &mut Stage) {
         }
         let next = 1 + (term + 1) % 3;
         let old = 3 * (next - 1);
-        let stands = view(next, "candidate", term + 1, None, [last - old - 3, last - old]);
-        let stands = with(Actor::new(&format!("raft/{next}"), stands), "vote", next.into());
-        stage.see(&stands);
+        let candidate = view(next, "candidate", term + 1, None, [last - old - 3, last - old]);
+        let candidate = with(Actor::new(&format!("raft/{next}"), candidate), "vote", next.into());
+        stage.see(&candidate);
     }
 }
 
@@ -78,9 +78,9 @@ fn play(stage: &mut Stage) {
 fn elections_violate_no_guarantee() {
     let mut stage = Stage::new(RaftChecks::default());
     play(&mut stage);
-    for promise in stage.checker.all().into_iter().filter(|it| it.system == "raft") {
-        assert_eq!(promise.holds, Some(true), "{promise:?}");
-        assert!(promise.checked > 20, "{promise:?}");
+    for guarantee in stage.checker.all().into_iter().filter(|it| it.system == "raft") {
+        assert_eq!(guarantee.holds, Some(true), "{guarantee:?}");
+        assert!(guarantee.checked > 20, "{guarantee:?}");
     }
 }
 
@@ -90,9 +90,9 @@ fn two_leaders_in_a_term_are_reported() {
     stage.see(&leader(2, 5, [1, 1]));
     stage.pass(30_000);
     stage.see(&leader(3, 6, [1, 2]));
-    stage.assert_passed("raft/one-leader");
+    stage.assert_passed("raft/election-safety");
     stage.see(&leader(3, 5, [1, 1]));
-    stage.assert_failed("raft/one-leader", &["term 5", "node 2 led at", "node 3 led at"]);
+    stage.assert_failed("raft/election-safety", &["term 5", "node 2 led at", "node 3 led at"]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn leader_named_only_by_a_follower_counts() {
     let mut stage = Stage::new(RaftChecks::default());
     stage.see(&follower(1, 5, 2, [1, 1]));
     stage.see(&follower(3, 5, 1, [1, 1]));
-    stage.assert_failed("raft/one-leader", &["says raft/1", "says raft/3"]);
+    stage.assert_failed("raft/election-safety", &["reported by raft/1", "reported by raft/3"]);
 }
 
 #[test]
@@ -142,10 +142,10 @@ fn second_leader_after_a_restart_is_reported_with_a_witness() {
     stage.pass(10_000);
     let second = restarted(leader(3, 5, [0, 1]), &stage);
     stage.see(&second);
-    stage.assert_passed("raft/one-leader");
+    stage.assert_passed("raft/election-safety");
     stage.pass(3_000);
     stage.see(&follower(1, 5, 2, [1, 2]));
-    stage.assert_failed("raft/one-leader", &["term 5"]);
+    stage.assert_failed("raft/election-safety", &["term 5"]);
 }
 
 #[test]
@@ -155,10 +155,10 @@ fn decreasing_indexes_in_one_process_are_reported() {
         stage.see(&follower(1, 5, 2, [7, 9]));
         stage.pass(100);
         stage.see(&follower(1, 5, 2, [8, 9]));
-        stage.assert_passed("raft/forward");
+        stage.assert_passed("raft/monotonic");
         stage.see(&with(follower(1, 5, 2, [8, 9]), name, value.into()));
         let what = if name == "commit" { "committed" } else { name };
-        stage.assert_failed("raft/forward", &["raft/1", what, &format!("{value} at")]);
+        stage.assert_failed("raft/monotonic", &["raft/1", what, &format!("{value} at")]);
     }
 }
 
@@ -174,8 +174,8 @@ fn restarted_node_may_show_less_while_it_reads_its_log() {
     // The new process is known before its first view, so the old view is left over.
     let left_over = with(before.clone(), "ignored", 1.into());
     stage.see(&Actor { started: Some(stage.at), ..left_over });
-    let anew = with(view_of(0), "vote", 2.into());
-    stage.see(&Actor { started: Some(stage.at), ..anew });
+    let restarted_view = with(view_of(0), "vote", 2.into());
+    stage.see(&Actor { started: Some(stage.at), ..restarted_view });
     stage.pass(100);
     stage.see(&Actor { started: Some(stage.at - 100), ..view_of(9) });
     stage.assert_none_failed();
@@ -192,7 +192,7 @@ fn process_with_uncertain_start_is_not_compared() {
     stage.see(&Actor { started: young, ..follower(1, 5, 2, [7, 9]) });
     stage.pass(600);
     stage.see(&Actor { started: young, ..follower(1, 5, 2, [0, 9]) });
-    stage.assert_inconclusive("raft/forward");
+    stage.assert_inconclusive("raft/monotonic");
 }
 
 #[test]
@@ -204,8 +204,8 @@ fn process_without_start_time_is_not_compared() {
         stage.pass(9_000);
     }
     stage.assert_none_failed();
-    stage.assert_inconclusive("raft/forward");
-    stage.assert_passed("raft/in-order");
+    stage.assert_inconclusive("raft/monotonic");
+    stage.assert_passed("raft/index-order");
 }
 
 #[test]
@@ -215,9 +215,9 @@ fn inconsistent_indexes_are_reported() {
         let mut stage = Stage::new(RaftChecks::default());
         let right = with(with(follower(1, 5, 2, [7, 9]), "snapshot", 6.into()), "first", 7.into());
         stage.see(&right);
-        stage.assert_passed("raft/in-order");
+        stage.assert_passed("raft/index-order");
         stage.see(&with(right, name, value.into()));
-        stage.assert_failed("raft/in-order", &["raft/1", &value.to_string()]);
+        stage.assert_failed("raft/index-order", &["raft/1", &value.to_string()]);
     }
 }
 
@@ -229,10 +229,10 @@ fn leader_without_earlier_commits_is_reported() {
     stage.see(&leader(2, 5, [41, 50]));
     stage.see(&leader(3, 5, [0, 39]));
     stage.see(&leader(3, 6, [0, 40]));
-    stage.assert_passed("raft/leader-has-all");
+    stage.assert_passed("raft/leader-completeness");
     stage.see(&leader(1, 7, [0, 39]));
     let words = ["raft/1 leads in term 7", "up to 39", "40 was committed in term 5"];
-    stage.assert_failed("raft/leader-has-all", &words);
+    stage.assert_failed("raft/leader-completeness", &words);
 }
 
 #[test]
@@ -248,33 +248,33 @@ fn commit_in_a_single_view_may_be_lost() {
 fn log_shorter_than_its_leader_expects_is_reported() {
     let mut stage = Stage::new(RaftChecks::default());
     stage.see(&follower(1, 5, 2, [10, 20]));
-    stage.see(&counting(leader(2, 5, [20, 20]), 1, 20));
+    stage.see(&with_match_index(leader(2, 5, [20, 20]), 1, 20));
     stage.pass(6_000);
     stage.see(&follower(1, 5, 2, [10, 21]));
-    stage.assert_passed("raft/copies-stay");
+    stage.assert_passed("raft/match-index");
     stage.see(&follower(1, 5, 2, [10, 19]));
-    stage.assert_failed("raft/copies-stay", &["raft/1", "up to 20", "ended with 19"]);
+    stage.assert_failed("raft/match-index", &["raft/1", "up to 20", "ended with 19"]);
 }
 
 #[test]
 fn delayed_log_view_is_no_violation() {
     let mut stage = Stage::new(RaftChecks::default());
     for last in (10..100).step_by(10) {
-        stage.see(&counting(leader(2, 5, [last, last]), 1, last));
+        stage.see(&with_match_index(leader(2, 5, [last, last]), 1, last));
         stage.pass(900);
         stage.see(&follower(1, 5, 2, [0, last - 10]));
     }
-    stage.assert_passed("raft/copies-stay");
+    stage.assert_passed("raft/match-index");
 }
 
 #[test]
 fn log_may_shrink_under_a_new_leader_or_on_a_new_disk() {
     let mut stage = Stage::new(RaftChecks::default());
     stage.see(&follower(1, 5, 2, [10, 20]));
-    stage.see(&counting(leader(2, 5, [10, 20]), 1, 20));
+    stage.see(&with_match_index(leader(2, 5, [10, 20]), 1, 20));
     stage.pass(6_000);
     stage.see(&follower(1, 6, 3, [10, 15]));
-    stage.see(&counting(leader(3, 6, [15, 15]), 1, 15));
+    stage.see(&with_match_index(leader(3, 6, [15, 15]), 1, 15));
     stage.pass(6_000);
     let empty = restarted(follower(1, 6, 3, [0, 0]), &stage);
     stage.see(&empty);
@@ -285,7 +285,7 @@ fn log_may_shrink_under_a_new_leader_or_on_a_new_disk() {
 fn old_terms_are_dropped() {
     let mut terms = Terms::default();
     for term in 0..2 * TERMS_LIMIT as u64 {
-        terms.record_leader(term, 1, (BEGIN, BEGIN), "raft/1");
+        terms.record_leader(term, 1, BEGIN, BEGIN, "raft/1");
     }
     assert_eq!(terms.len(), TERMS_LIMIT);
 }
@@ -296,7 +296,7 @@ fn view_of_another_server_is_ignored() {
     let mut actor = leader(2, 5, [9, 1]);
     actor.key = "raft/1".into();
     stage.see(&actor);
-    stage.assert_inconclusive("raft/in-order");
+    stage.assert_inconclusive("raft/index-order");
 }
 
 #[test]
@@ -305,5 +305,5 @@ fn large_numbers_may_be_strings() {
     let large = (1_u64 << 60).to_string();
     let actor = with(follower(1, 5, 2, [7, 9]), "last", large.into());
     stage.see(&actor);
-    stage.assert_passed("raft/in-order");
+    stage.assert_passed("raft/index-order");
 }

@@ -9,7 +9,7 @@ const MEMBERS_LIMIT: usize = 32;
 #[derive(Clone, Debug)]
 pub(super) struct View {
     pub(super) id: u64,
-    pub(super) leads: bool,
+    pub(super) is_leader: bool,
     pub(super) term: u64,
     pub(super) leader: Option<u64>,
     pub(super) vote: Option<u64>,
@@ -26,17 +26,17 @@ impl View {
     /// Returns `None` if the view is malformed or belongs to another server.
     pub(super) fn read(view: &Value, name: &str) -> Option<Self> {
         let id = field(view, "id").filter(|id| id.to_string() == name)?;
-        let leads = match view.get("role")?.as_str()? {
+        let is_leader = match view.get("role")?.as_str()? {
             "leader" => true,
             "follower" | "pre_candidate" | "candidate" => false,
             _ => return None,
         };
         let member = |member: &Value| Some((field(member, "id")?, optional_matched(member)?));
         let members = list(view.get("members")?, MEMBERS_LIMIT, member)?;
-        let others = members.into_iter().filter(|(other, _)| leads && *other != id);
+        let others = members.into_iter().filter(|(other, _)| is_leader && *other != id);
         Some(Self {
             id,
-            leads,
+            is_leader,
             term: field(view, "term")?,
             leader: optional(view, "leader", number)?,
             vote: optional(view, "vote", number)?,
@@ -50,7 +50,7 @@ impl View {
     }
 
     pub(super) fn known_leader(&self) -> Option<u64> {
-        if self.leads { Some(self.id) } else { self.leader }
+        if self.is_leader { Some(self.id) } else { self.leader }
     }
 
     /// Describes indexes that contradict each other.

@@ -20,16 +20,16 @@ pub enum Error {
     /// Not executed: a permanent limit is reached. For example, a full store accepts writes again
     /// only after keys were deleted.
     Full(String),
-    /// Not executed: the state of the cluster does not allow it. The text says why.
-    Refused(String),
+    /// Not executed: the state of the cluster does not allow it. The text has the reason.
+    Rejected(String),
     /// Not executed: the lease has expired or was revoked.
     NoLease(String),
-    /// The session has expired or was closed. Its unanswered commands may have been executed: open
-    /// another session and read the state.
+    /// The session has expired or was closed. Its commands without a response may have been
+    /// executed: open another session and read the state.
     NoSession(String),
     /// The command was executed earlier or never will be, and its response is no longer stored.
     /// Read the state.
-    Forgotten,
+    ResponseDiscarded,
     /// The history before this version was compacted: read all keys, and watch from there.
     Compacted {
         /// The earliest version that a watch can start from.
@@ -39,13 +39,13 @@ pub enum Error {
 
 impl Error {
     /// Whether the request may have been executed.
-    pub fn may_have_been_done(&self) -> bool {
+    pub fn may_have_been_executed(&self) -> bool {
         match self {
-            Self::Unknown(_) | Self::NoSession(_) | Self::Forgotten => true,
+            Self::Unknown(_) | Self::NoSession(_) | Self::ResponseDiscarded => true,
             Self::Unavailable(_)
             | Self::Invalid(_)
             | Self::Full(_)
-            | Self::Refused(_)
+            | Self::Rejected(_)
             | Self::NoLease(_)
             | Self::Compacted { .. } => false,
         }
@@ -59,9 +59,9 @@ impl Error {
             Self::Unavailable(_) => "nothing was done; retry",
             Self::Unknown(_) => "it may have been executed; read the state before a retry",
             Self::NoSession(_) => "open another session, and read what was executed",
-            Self::Forgotten => "read the current state",
+            Self::ResponseDiscarded => "read the current state",
             Self::Compacted { .. } => "read all keys, and watch from that version",
-            Self::Invalid(_) | Self::Full(_) | Self::Refused(_) | Self::NoLease(_) => "",
+            Self::Invalid(_) | Self::Full(_) | Self::Rejected(_) | Self::NoLease(_) => "",
         }
     }
 
@@ -71,12 +71,12 @@ impl Error {
             Self::Unavailable(text)
             | Self::Invalid(text)
             | Self::Full(text)
-            | Self::Refused(text) => Self::Unknown(text),
+            | Self::Rejected(text) => Self::Unknown(text),
             // These hold for every attempt.
             Self::Unknown(_)
             | Self::NoLease(_)
             | Self::NoSession(_)
-            | Self::Forgotten
+            | Self::ResponseDiscarded
             | Self::Compacted { .. } => self,
         }
     }
@@ -89,10 +89,10 @@ impl fmt::Display for Error {
             Self::Unknown(text) => write!(f, "the outcome is unknown: {text}"),
             Self::Invalid(text)
             | Self::Full(text)
-            | Self::Refused(text)
+            | Self::Rejected(text)
             | Self::NoLease(text)
             | Self::NoSession(text) => f.write_str(text),
-            Self::Forgotten => write!(f, "the response is no longer stored"),
+            Self::ResponseDiscarded => write!(f, "the response is no longer stored"),
             Self::Compacted { earliest } => {
                 write!(f, "the history before version {earliest} was compacted")
             }
@@ -135,12 +135,12 @@ pub(crate) fn classify(status: &Status) -> Failure {
         None => (),
     }
     let info = status.get_details_error_info();
-    let (reason, facts) = info.map(|info| (info.reason, info.metadata)).unwrap_or_default();
-    let fact = |name: &str| facts.get(name).map(String::as_str);
+    let (reason, metadata) = info.map(|info| (info.reason, info.metadata)).unwrap_or_default();
+    let field = |name: &str| metadata.get(name).map(String::as_str);
     let text = || channel::reason(status);
     match (status.code(), reason.as_str()) {
         (Code::Unavailable, "REMOVED") => {
-            let members = fact("members").unwrap_or_default().split(',');
+            let members = field("members").unwrap_or_default().split(',');
             let members = members.filter(|address| is_address(address)).map(String::from);
             Failure::Removed(members.collect())
         }
@@ -152,13 +152,15 @@ pub(crate) fn classify(status: &Status) -> Failure {
             }
         }
         (Code::FailedPrecondition, "NOT_LEADER") => {
-            Failure::NotLeader(fact("leader_address").map(String::from))
+            Failure::NotLeader(field("leader_address").map(String::from))
         }
-        (Code::FailedPrecondition, "FORGOTTEN") => Failure::Permanent(Error::Forgotten),
+        (Code::FailedPrecondition, "RESPONSE_DISCARDED") => {
+            Failure::Permanent(Error::ResponseDiscarded)
+        }
         (Code::NotFound, "NO_LEASE") => Failure::Permanent(Error::NoLease(text())),
         (Code::NotFound, "NO_SESSION") => Failure::Permanent(Error::NoSession(text())),
         (Code::OutOfRange, "COMPACTED") => {
-            match fact("earliest").and_then(|earliest| earliest.parse().ok()) {
+            match field("earliest").and_then(|earliest| earliest.parse().ok()) {
                 Some(earliest) => Failure::Permanent(Error::Compacted { earliest }),
                 None => Failure::OutcomeUnknown,
             }
@@ -172,7 +174,7 @@ pub(crate) fn classify(status: &Status) -> Failure {
             | Code::Unauthenticated
             | Code::AlreadyExists,
             _,
-        ) => Failure::Permanent(Error::Refused(text())),
+        ) => Failure::Permanent(Error::Rejected(text())),
         (
             Code::Ok
             | Code::Cancelled

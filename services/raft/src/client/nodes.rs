@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use chassis::client::Backoff;
 use chassis::client::channel::{Channel, Connector};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -33,7 +34,7 @@ pub(crate) struct Nodes {
 struct State {
     nodes: Vec<Node>,
     leader: Option<usize>,
-    /// The next node for requests that any node can answer (round robin).
+    /// The next node for requests that any node can serve (round robin).
     next: usize,
     random: StdRng,
 }
@@ -45,6 +46,7 @@ struct Node {
     configured: bool,
     channel: Arc<OnceCell<Channel>>,
     failures: u32,
+    backoff: Backoff,
     backoff_until: Option<Instant>,
     /// The failure that caused the backoff.
     reason: String,
@@ -130,7 +132,7 @@ impl Nodes {
     /// Concurrent callers of one node share a single connection attempt and its error.
     async fn connect(&self, target: &Target, deadline: Instant) -> Result<Channel, String> {
         let connecting = target.channel.get_or_try_init(|| async {
-            if let Some(reason) = self.state().nodes[target.node].backoff() {
+            if let Some(reason) = self.state().nodes[target.node].backoff_reason() {
                 return Err(reason.to_owned());
             }
             let connected = self.connector.connect(&target.address, CONNECT_TIMEOUT).await;
@@ -146,7 +148,7 @@ impl Nodes {
         }
     }
 
-    /// Records a success. A node that answered without forwarding is the leader.
+    /// Records a success. A node that responded without forwarding is the leader.
     pub(crate) fn record_success(&self, target: &Target) {
         let mut state = self.state();
         if !target.forward {
@@ -154,9 +156,10 @@ impl Nodes {
         }
         let node = &mut state.nodes[target.node];
         (node.failures, node.backoff_until) = (0, None);
+        node.backoff.reset();
     }
 
-    /// Updates the leader after a node has answered that it is not the leader.
+    /// Updates the leader after a node has responded that it is not the leader.
     pub(crate) fn follow_hint(&self, target: &Target, hint: Option<&str>) {
         let mut state = self.state();
         state.leader.take_if(|leader| *leader == target.node);
@@ -172,7 +175,7 @@ impl Nodes {
         self.record_failure(target, reason);
         let mut state = self.state();
         let all_in_backoff =
-            state.nodes.iter().all(|node| !node.configured || node.backoff().is_some());
+            state.nodes.iter().all(|node| !node.configured || node.backoff_reason().is_some());
         if all_in_backoff && !members.is_empty() {
             let member = &members[state.random.random_range(0..members.len())];
             state.leader = state.find_or_add(member);
@@ -199,22 +202,17 @@ impl Nodes {
         self.back_off(target, reason, 0);
     }
 
-    fn back_off(&self, target: &Target, reason: &str, failures: u32) {
+    fn back_off(&self, target: &Target, reason: &str, min_failures: u32) {
         let mut state = self.state();
-        let jitter = state.random.random_range(0.5..1.0);
         state.leader.take_if(|leader| *leader == target.node);
         let node = &mut state.nodes[target.node];
-        node.failures = node.failures.max(failures);
-        let max_backoff = if node.configured { MAX_BACKOFF } else { MAX_BACKOFF_OF_HINTED };
-        let backoff = (MIN_BACKOFF * 2_u32.pow(node.failures.min(10))).min(max_backoff);
+        while node.failures < min_failures {
+            node.backoff.next_delay();
+            node.failures += 1;
+        }
         node.failures = node.failures.saturating_add(1);
-        node.backoff_until = Some(Instant::now() + backoff.mul_f64(jitter));
+        node.backoff_until = Some(Instant::now() + node.backoff.next_delay());
         reason.clone_into(&mut node.reason);
-    }
-
-    /// Returns a random time between half of `pause` and `pause`.
-    pub(crate) fn jittered(&self, pause: Duration) -> Duration {
-        pause.mul_f64(self.state().random.random_range(0.5..1.0))
     }
 }
 
@@ -222,19 +220,22 @@ impl State {
     /// Selects a node. If all are in backoff, returns when the first backoff ends, and its reason.
     fn choose(&mut self, destination: Destination) -> Result<Target, (Instant, String)> {
         let leader = self.leader.filter(|_| destination == Destination::Leader);
-        if let Some(leader) = leader.filter(|leader| self.nodes[*leader].backoff().is_none()) {
+        if let Some(leader) = leader.filter(|leader| self.nodes[*leader].backoff_reason().is_none())
+        {
             return Ok(self.target(leader, false));
         }
         for step in 0..self.nodes.len() {
             let node = (self.next + step) % self.nodes.len();
-            if self.nodes[node].configured && self.nodes[node].backoff().is_none() {
+            if self.nodes[node].configured && self.nodes[node].backoff_reason().is_none() {
                 self.next = node + 1;
                 let forward = leader.is_some() || destination == Destination::AnyNode;
                 return Ok(self.target(node, forward));
             }
         }
-        // A leader that is known only from a hint can answer any request.
-        if let Some(leader) = self.leader.filter(|leader| self.nodes[*leader].backoff().is_none()) {
+        // A leader that is known only from a hint can serve any request.
+        if let Some(leader) =
+            self.leader.filter(|leader| self.nodes[*leader].backoff_reason().is_none())
+        {
             return Ok(self.target(leader, true));
         }
         let configured = self.nodes.iter().filter(|node| node.configured);
@@ -262,11 +263,13 @@ impl State {
 impl Node {
     fn new(address: Arc<str>, configured: bool) -> Self {
         let (channel, reason) = (Arc::default(), String::new());
-        Self { address, configured, channel, failures: 0, backoff_until: None, reason }
+        let max_backoff = if configured { MAX_BACKOFF } else { MAX_BACKOFF_OF_HINTED };
+        let backoff = Backoff::new(MIN_BACKOFF, max_backoff);
+        Self { address, configured, channel, failures: 0, backoff, backoff_until: None, reason }
     }
 
     /// The reason of the backoff, while it lasts.
-    fn backoff(&self) -> Option<&str> {
+    fn backoff_reason(&self) -> Option<&str> {
         self.backoff_until.filter(|until| Instant::now() < *until).map(|_| &*self.reason)
     }
 }

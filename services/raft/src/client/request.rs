@@ -37,10 +37,10 @@ pub trait LeaderRequest: Request {
     fn route(&mut self, route: pb::Route);
 }
 
-/// A request that a session can number.
+/// A request that can belong to a session.
 pub trait Command: LeaderRequest {
-    /// Sets the number.
-    fn number(&mut self, ordinal: pb::Ordinal);
+    /// Sets its session and its sequence number.
+    fn set_session_sequence(&mut self, session_sequence: pb::SessionSequence);
 }
 
 pub(crate) fn store(channel: Channel) -> StoreServiceClient<Channel> {
@@ -85,11 +85,11 @@ macro_rules! requests {
 // A command of a session is executed once. Opening a session twice only leaves an unused session,
 // which expires. Keeping a lease alive and closing a session are idempotent.
 requests! {
-    store.put(PutRequest) -> PutResponse, false, |it| it.ordinal.is_some();
-    store.delete(DeleteRequest) -> DeleteResponse, false, |it| it.ordinal.is_some();
-    store.grant_lease(GrantLeaseRequest) -> GrantLeaseResponse, false, |it| it.ordinal.is_some();
+    store.put(PutRequest) -> PutResponse, false, |it| it.session_sequence.is_some();
+    store.delete(DeleteRequest) -> DeleteResponse, false, |it| it.session_sequence.is_some();
+    store.grant_lease(GrantLeaseRequest) -> GrantLeaseResponse, false, |it| it.session_sequence.is_some();
     store.revoke_lease(RevokeLeaseRequest) -> RevokeLeaseResponse, false,
-        |it| it.ordinal.is_some();
+        |it| it.session_sequence.is_some();
     store.keep_lease_alive(KeepLeaseAliveRequest) -> KeepLeaseAliveResponse, false, |_| true;
     store.open_session(OpenSessionRequest) -> OpenSessionResponse, false, |_| true;
     store.close_session(CloseSessionRequest) -> CloseSessionResponse, false, |_| true;
@@ -112,8 +112,8 @@ requests! {
 macro_rules! commands {
     ($($request:ident)*) => {
         $(impl Command for pb::$request {
-            fn number(&mut self, ordinal: pb::Ordinal) {
-                self.ordinal = Some(ordinal);
+            fn set_session_sequence(&mut self, session_sequence: pb::SessionSequence) {
+                self.session_sequence = Some(session_sequence);
             }
         })*
     };

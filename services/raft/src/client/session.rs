@@ -19,7 +19,7 @@ pub struct Session {
     client: Client,
     /// `None` until the first command.
     id: Option<u64>,
-    /// The number of the last command.
+    /// The sequence number of the last command.
     sequence: u64,
 }
 
@@ -28,21 +28,25 @@ impl Session {
         Self { client, id: None, sequence: 0 }
     }
 
-    /// Sends a command, and repeats it until the leader has answered.
+    /// Sends a command, and retries it until the leader responds.
     ///
     /// # Errors
     ///
-    /// The command was rejected, the session has ended, or no leader answered before the deadline.
+    /// The command was rejected, the session has ended, or no leader responded before the deadline.
     pub async fn send<Q: Command>(&mut self, mut request: Q) -> Result<Q::Response, Error> {
         let deadline = self.client.new_deadline();
         let session = match self.id {
             Some(session) => session,
             None => self.open(deadline).await?,
         };
-        // Earlier commands are not repeated any more, even if they have no answer.
+        // Earlier commands are not retried any more, even if they have no response.
         let acknowledged = self.sequence;
         self.sequence += 1;
-        request.number(pb::Ordinal { session, sequence: self.sequence, acknowledged });
+        request.set_session_sequence(pb::SessionSequence {
+            session,
+            sequence: self.sequence,
+            acknowledged,
+        });
         self.client.call(request, Destination::Leader, deadline).await
     }
 
@@ -60,7 +64,7 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// No leader answered before the deadline.
+    /// No leader responded before the deadline.
     pub async fn close(self) -> Result<(), Error> {
         let Some(session) = self.id else { return Ok(()) };
         match self.client.send(pb::CloseSessionRequest { session, route: 0 }).await {

@@ -81,7 +81,7 @@ impl Watch {
         let mut progress = CallProgress::default();
         if !self.made_progress {
             // The last node closed the watch right after its first response.
-            self.client.back_off(&mut progress, deadline).await;
+            progress.back_off(deadline).await;
         }
         loop {
             let reached = self.client.nodes.reach(Destination::AnyNode, deadline).await;
@@ -112,7 +112,7 @@ impl Watch {
             if Instant::now() >= deadline {
                 return Err(progress.error());
             }
-            self.client.back_off(&mut progress, deadline).await;
+            progress.back_off(deadline).await;
         }
     }
 

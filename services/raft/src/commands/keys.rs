@@ -10,12 +10,12 @@ use proto::ensemble::raft::v1 as pb;
 use raft_protocol::store::VALUE_LIMIT;
 use serde_json::{Map, Value, json};
 
-use super::{failure, once};
+use super::{failure, send_in_session};
 use crate::client::{Client, Error, deleted};
 
 /// The exit code when a condition does not hold.
-const UNMET: u8 = 3;
-/// The most items in one page.
+const CONDITION_FAILED: u8 = 3;
+/// The maximum number of items in one page.
 const PAGE_LIMIT: u64 = 10_000;
 
 #[derive(Debug, Subcommand)]
@@ -36,7 +36,7 @@ pub(super) enum Keys {
         #[arg(long, value_name = "ID")]
         lease: Option<u64>,
         #[command(flatten)]
-        only: Only,
+        flags: ConditionFlags,
     },
     /// Show the value of a key; exit with 1 if it does not exist
     #[command(after_help = "Examples:
@@ -46,7 +46,7 @@ pub(super) enum Keys {
     Get {
         /// The key
         key: String,
-        /// Accept an old value, from any node that answers
+        /// Accept a stale value, from any node that responds
         #[arg(long)]
         stale: bool,
     },
@@ -55,7 +55,7 @@ pub(super) enum Keys {
         /// The key
         key: String,
         #[command(flatten)]
-        only: Only,
+        flags: ConditionFlags,
     },
     /// Set a key if it has the expected value; exit with 3 if it has another one or none
     Cas {
@@ -79,13 +79,13 @@ Long values are shortened, except with --json.")]
         /// How the keys begin [default: all keys]
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
-        /// The most keys to list
+        /// The maximum number of keys to list
         #[arg(long, value_name = "NUMBER")]
         limit: Option<u64>,
         /// Only keys after this one
         #[arg(long, value_name = "KEY")]
         after: Option<String>,
-        /// Accept old values, from any node that answers
+        /// Accept stale values, from any node that responds
         #[arg(long)]
         stale: bool,
     },
@@ -112,7 +112,7 @@ Long values are shortened, except with --json.")]
 /// The condition of a write.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
-pub(super) struct Only {
+pub(super) struct ConditionFlags {
     /// Only if the key does not exist
     #[arg(long)]
     if_absent: bool,
@@ -124,10 +124,10 @@ pub(super) struct Only {
     if_value: Option<String>,
 }
 
-impl Only {
+impl ConditionFlags {
     fn condition(self, session: &Session) -> Result<Option<pb::Condition>, Failure> {
         let condition = match self {
-            Self { if_absent: true, .. } => Condition::Absent(pb::Nothing {}),
+            Self { if_absent: true, .. } => Condition::Absent(pb::Empty {}),
             Self { if_version: Some(version), .. } => Condition::Version(version),
             Self { if_value: Some(value), .. } => Condition::Value(session.bytes(&value)?.into()),
             Self { .. } => return Ok(None),
@@ -139,31 +139,33 @@ impl Only {
 impl Keys {
     pub(super) async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
         match self {
-            Self::Put { key, new, lease, only } => {
-                put_if(session, client, &key, &new, lease, only).await
+            Self::Put { key, new, lease, flags } => {
+                put_if(session, client, &key, &new, lease, flags).await
             }
             Self::Cas { key, expected, new } => {
-                let only = Only { if_absent: false, if_version: None, if_value: Some(expected) };
-                put_if(session, client, &key, &new, None, only).await
+                let flags =
+                    ConditionFlags { if_absent: false, if_version: None, if_value: Some(expected) };
+                put_if(session, client, &key, &new, None, flags).await
             }
-            Self::Delete { key, only } => {
-                let (bytes, condition) = (session.bytes(&key)?.into(), only.condition(session)?);
+            Self::Delete { key, flags } => {
+                let (bytes, condition) = (session.bytes(&key)?.into(), flags.condition(session)?);
                 let request = pb::DeleteRequest { key: bytes, condition, ..<_>::default() };
-                let outcome = once(client, request).await.map(deleted).map_err(failure(&key))?;
+                let outcome =
+                    send_in_session(client, request).await.map(deleted).map_err(failure(&key))?;
                 if outcome.done && outcome.previous.is_none() {
                     session.data(json!({ "done": false, "current": null })).await;
                     return Err(missing(&key));
                 }
-                written(session, &key, "deleted", outcome).await
+                print_write(session, &key, "deleted", outcome).await
             }
             Self::Get { key, stale } => {
                 let bytes = session.bytes(&key)?.into();
                 let request = pb::GetRequest { key: bytes, stale, ..<_>::default() };
-                let answer = match stale {
+                let response = match stale {
                     true => client.send_to_any(request).await,
                     false => client.send(request).await,
                 };
-                let Some(item) = answer.map_err(failure(&key))?.item else {
+                let Some(item) = response.map_err(failure(&key))?.item else {
                     session.data(Value::Null).await;
                     return Err(missing(&key));
                 };
@@ -190,12 +192,13 @@ async fn put_if(
     key: &str,
     new: &str,
     lease: Option<u64>,
-    only: Only,
+    flags: ConditionFlags,
 ) -> Result<(), Failure> {
-    let (condition, value) = (only.condition(session)?, value(session, new).await?);
+    let (condition, value) = (flags.condition(session)?, value(session, new).await?);
     let (bytes, value) = (session.bytes(key)?.into(), value.into());
     let request = pb::PutRequest { key: bytes, value, lease, condition, ..<_>::default() };
-    written(session, key, "set", once(client, request).await.map_err(failure(key))?).await
+    print_write(session, key, "set", send_in_session(client, request).await.map_err(failure(key))?)
+        .await
 }
 
 /// The bytes of a new value.
@@ -214,8 +217,8 @@ fn missing(key: &str) -> Failure {
     Failure::new(format!("{key}: there is no such key"))
 }
 
-/// Answers with the outcome of a write.
-async fn written(
+/// Prints the outcome of a write.
+async fn print_write(
     session: &Session,
     key: &str,
     change: &str,
@@ -226,8 +229,8 @@ async fn written(
         let before = previous.map(|previous| format!("it was at version {previous}"));
         let before = before.unwrap_or_else(|| "it is new".into());
         let text = format!("{key} is {change} at version {version} ({before})");
-        let answer = json!({ "done": true, "version": version, "previous": previous });
-        session.answer(text, answer).await;
+        let response = json!({ "done": true, "version": version, "previous": previous });
+        session.answer(text, response).await;
         return Ok(());
     }
     let state = match &current {
@@ -235,10 +238,10 @@ async fn written(
         None => "there is no such key".into(),
     };
     session.data(json!({ "done": false, "current": current.as_ref().map(to_json) })).await;
-    Err(Failure::new(format!("{key}: the condition does not hold: {state}")).code(UNMET))
+    Err(Failure::new(format!("{key}: the condition does not hold: {state}")).code(CONDITION_FAILED))
 }
 
-/// Answers page by page, so that a large store does not have to fit into memory.
+/// Prints the keys page by page, so that a large store does not have to fit into memory.
 async fn list(
     session: &Session,
     client: &Client,

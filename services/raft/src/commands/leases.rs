@@ -8,10 +8,10 @@ use proto::ensemble::raft::v1 as pb;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::{failure, once, seconds};
+use super::{failure, seconds, send_in_session};
 use crate::client::{Client, Error};
 
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Keys that are put with a lease are deleted when it ends.
@@ -53,7 +53,7 @@ impl Leases {
             Self::Grant { seconds } => {
                 let ttl_ms = Duration::from_secs_f64(seconds).as_micros().div_ceil(1000) as u64;
                 let request = pb::GrantLeaseRequest { ttl_ms, ..<_>::default() };
-                let granted = once(client, request).await.map_err(failure("grant"))?;
+                let granted = send_in_session(client, request).await.map_err(failure("grant"))?;
                 show(session, granted.lease, granted.ttl_ms).await;
             }
             Self::Keep { id, once } => {
@@ -62,14 +62,14 @@ impl Leases {
                     show(session, id, ttl_ms).await;
                     return Ok(());
                 }
-                let answer = json!({ "id": id, "ttl_ms": ttl_ms });
-                session.answer(format!("lease {id} is kept alive"), answer).await;
+                let response = json!({ "id": id, "ttl_ms": ttl_ms });
+                session.answer(format!("lease {id} is kept alive"), response).await;
                 renew_until_it_ends(client, id, Duration::from_millis(ttl_ms)).await;
                 return Err(Failure::new(format!("lease {id} has ended")));
             }
             Self::Revoke { id } => {
                 let request = pb::RevokeLeaseRequest { lease: id, ..<_>::default() };
-                let keys = once(client, request).await.map_err(failure("revoke"))?.keys;
+                let keys = send_in_session(client, request).await.map_err(failure("revoke"))?.keys;
                 let text = format!("lease {id} has ended; keys deleted: {keys}");
                 session.answer(text, json!({ "done": true, "keys": keys })).await;
             }
@@ -79,8 +79,8 @@ impl Leases {
                 let pb::GetLeaseResponse { ttl_ms, left_ms, keys } = lease;
                 let [left, ttl] = [left_ms, ttl_ms].map(|ms| ms as f64 / 1e3);
                 let text = format!("lease {id}: {left} of {ttl} s left; keys: {keys}");
-                let answer = json!({ "ttl_ms": ttl_ms, "left_ms": left_ms, "keys": keys });
-                session.answer(text, answer).await;
+                let response = json!({ "ttl_ms": ttl_ms, "left_ms": left_ms, "keys": keys });
+                session.answer(text, response).await;
             }
         }
         Ok(())
@@ -108,7 +108,7 @@ async fn renew_until_it_ends(client: &Client, lease: u64, ttl: Duration) {
             Ok(_) => (),
             Err(Error::NoLease(_)) => return,
             // The lease may still exist, because the store's clock stops while there is no leader.
-            Err(_) => next = Instant::now() + RETRY_PAUSE,
+            Err(_) => next = Instant::now() + RETRY_DELAY,
         }
     }
 }

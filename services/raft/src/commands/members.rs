@@ -19,7 +19,7 @@ use crate::client::Client;
 pub(super) enum Members {
     /// Add a member, which votes once it has caught up, or change the address of a member
     ///
-    /// The node must already run and answer at the address.
+    /// The node must already run and respond at the address.
     Add {
         /// Its id, which no member has had before
         id: u64,
@@ -70,16 +70,16 @@ impl Members {
 async fn list(session: &Session, client: &Client) -> Result<(), Failure> {
     let rows = status::rows(session, client).await;
     let Some(status) = status::latest(&rows) else { return Err(status::unreachable()) };
-    let mut table = Table::new(["NODE", "ADDRESS", "STANDING", "MATCH", "SILENT"]);
+    let mut table = Table::new(["NODE", "ADDRESS", "ROLE", "MATCH", "SILENT"]);
     let members = members_of(status);
-    for Member { id, address, standing, match_index, silent_ms, snapshot } in &members {
+    for Member { id, address, role, match_index, silent_ms, snapshot } in &members {
         let matches = match snapshot {
             true => "receives a snapshot".into(),
             false => match_index.map_or_else(|| "-".into(), |index| index.to_string()),
         };
         let silent = silent_ms.map_or_else(|| "-".into(), |silent| format!("{silent} ms"));
-        let standing = (*standing).into();
-        table.row([id.into(), address.into(), standing, matches.into(), silent.into()]);
+        let role = (*role).into();
+        table.row([id.into(), address.into(), role, matches.into(), silent.into()]);
     }
     session.answer(table, members).await;
     Ok(())
@@ -116,8 +116,8 @@ pub(super) async fn snapshot(
             Ok(pb::TakeSnapshotResponse { last_index }) => {
                 let text =
                     format!("{address}: the snapshot contains all entries up to {last_index}");
-                let answer = json!({ "address": address, "last_index": last_index });
-                session.answer(text, answer).await;
+                let response = json!({ "address": address, "last_index": last_index });
+                session.answer(text, response).await;
             }
             Err(error) => {
                 session.progress(format!("snapshot: {error}")).await;

@@ -10,22 +10,22 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 
-/// How long a node may take to answer, without `--timeout`.
+/// How long a node may take to respond, without `--timeout`.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// One node.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
-    /// Its id, if it or another node has told it.
+    /// Its id, if it or another node has reported it.
     pub(super) node: Option<u64>,
     /// Where it listens, as `host:port`.
     pub(super) address: String,
-    /// How the leader sees it.
+    /// The node as the leader sees it.
     member: Option<Member>,
-    /// How it describes itself.
+    /// The status that the node reported.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_status")]
     status: Option<pb::GetStatusResponse>,
-    /// Why it does not.
+    /// Why the node reported no status.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
 }
@@ -35,13 +35,13 @@ pub(super) struct Row {
 pub(super) struct Member {
     pub(super) id: u64,
     pub(super) address: String,
-    pub(super) standing: &'static str,
+    pub(super) role: &'static str,
     pub(super) match_index: Option<u64>,
     pub(super) silent_ms: Option<u64>,
     pub(super) snapshot: bool,
 }
 
-/// Answers with the state of every node, once or every so many seconds.
+/// Prints the state of every node, once or periodically.
 pub(super) async fn run(
     session: &Session,
     client: &Client,
@@ -53,7 +53,7 @@ pub(super) async fn run(
         let Some(seconds) = watch else {
             return match rows.iter().filter(|row| row.status.is_some()).count() {
                 0 => Err(unreachable()),
-                answered if answered < rows.len() => Err(Failure::silent(1)),
+                responded if responded < rows.len() => Err(Failure::silent(1)),
                 _ => Ok(()),
             };
         };
@@ -62,18 +62,18 @@ pub(super) async fn run(
 }
 
 pub(super) fn unreachable() -> Failure {
-    Failure::new("no node answers").unreachable()
+    Failure::new("no node responds").unreachable()
 }
 
 /// The nodes that the frontend knows, and the other members of their cluster.
 pub(super) async fn rows(session: &Session, client: &Client) -> Vec<Row> {
     let nodes = session.nodes("raft").into_iter().map(|node| (node.id.parse().ok(), node.address));
     let client = &client.with_deadline(session.timeout().unwrap_or(DEADLINE));
-    let mut rows = ask(client, nodes).await;
+    let mut rows = request_statuses(client, nodes).await;
     let members = latest(&rows).map(members_of).unwrap_or_default();
     let others = members.into_iter().filter(|member| !rows.iter().any(|row| row.is(member)));
     let others = others.map(|member| (Some(member.id), member.address)).collect::<Vec<_>>();
-    rows.extend(ask(client, others).await);
+    rows.extend(request_statuses(client, others).await);
     let members = latest(&rows).map(members_of).unwrap_or_default();
     for row in &mut rows {
         row.member = members.iter().find(|member| row.is(member)).cloned();
@@ -85,14 +85,17 @@ pub(super) async fn rows(session: &Session, client: &Client) -> Vec<Row> {
     rows
 }
 
-/// The state of the leader, or else of the node that knows most.
+/// The status of the leader, or else of the most up-to-date node.
 pub(super) fn latest(rows: &[Row]) -> Option<&pb::GetStatusResponse> {
     let statuses = rows.iter().filter_map(|row| row.status.as_ref());
     statuses.max_by_key(|status| (status.term, status.role == "leader", status.commit))
 }
 
-/// Asks all nodes at the same time.
-async fn ask(client: &Client, nodes: impl IntoIterator<Item = (Option<u64>, String)>) -> Vec<Row> {
+/// Requests the status of all nodes concurrently.
+async fn request_statuses(
+    client: &Client,
+    nodes: impl IntoIterator<Item = (Option<u64>, String)>,
+) -> Vec<Row> {
     let mut requests = JoinSet::new();
     for (id, address) in nodes {
         let client = client.clone();
@@ -138,15 +141,15 @@ fn serialize_status<S: Serializer>(
 pub(super) fn members_of(status: &pb::GetStatusResponse) -> Vec<Member> {
     let member = |status: &pb::MemberStatus| {
         let member = status.member.clone().unwrap_or_default();
-        let standing = match member.standing() {
-            pb::member::Standing::Unspecified => "unknown",
-            pb::member::Standing::Voter => "voter",
-            pb::member::Standing::Joining => "joining",
-            pb::member::Standing::Learner => "learner",
+        let role = match member.role() {
+            pb::member::MemberRole::Unspecified => "unknown",
+            pb::member::MemberRole::Voter => "voter",
+            pb::member::MemberRole::Joining => "joining",
+            pb::member::MemberRole::Learner => "learner",
         };
         let pb::Member { id, address, .. } = member;
         let pb::MemberStatus { match_index, silent_ms, snapshot, .. } = *status;
-        Member { id, address, standing, match_index, silent_ms, snapshot }
+        Member { id, address, role, match_index, silent_ms, snapshot }
     };
     status.members.iter().map(member).collect()
 }
@@ -167,7 +170,7 @@ fn table(rows: &[Row]) -> String {
             Some(status) => table.row([
                 node.into(),
                 address.into(),
-                role(&status.role),
+                role_cell(&status.role),
                 status.term.into(),
                 status.last_index.into(),
                 status.commit.into(),
@@ -191,7 +194,7 @@ fn table(rows: &[Row]) -> String {
     format!("{table}{note}")
 }
 
-fn role(name: &str) -> Cell {
+fn role_cell(name: &str) -> Cell {
     let colour = match name {
         "leader" => Colour::Green,
         "follower" => return name.into(),

@@ -9,15 +9,15 @@ use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_client::ClusterServiceClient;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterService;
 use protocol::NodeId;
-use raft_protocol::{Change, Member, MemberView, Request, Route, Standing, View};
+use raft_protocol::{ConfChange, Member, MemberRole, MemberView, Request, Route, View};
 use tonic::{Code, Response, Status};
 
-use super::refusal::status_with_reason;
+use super::error::status_with_reason;
 use super::{Service, route};
 use crate::wire;
 
-/// How long a node may take to answer before it is added.
-const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node may take to respond before it is added.
+const NEW_MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Service {
     fn status(&self, view: View) -> pb::GetStatusResponse {
@@ -42,43 +42,43 @@ impl Service {
         }
     }
 
-    /// Checks that the node answers at its address with the right id and cluster, because an
+    /// Checks that the node responds at its address with the right id and cluster, because an
     /// unreachable member counts as a failed one.
-    async fn check_candidate(&self, id: u64, address: &str) -> Result<(), Status> {
-        let refuse = |problem: String| {
+    async fn check_new_member(&self, id: u64, address: &str) -> Result<(), Status> {
+        let reject = |problem: String| {
             let message = format!("{problem}; nothing was changed");
-            Err(status_with_reason(Code::FailedPrecondition, "NOT_THAT_NODE", message, []))
+            Err(status_with_reason(Code::FailedPrecondition, "WRONG_NODE", message, []))
         };
         let request = async {
-            let connector = self.0.peers.connector();
-            let channel = connector.connect(address, CANDIDATE_TIMEOUT).await?;
-            let answer =
+            let connector = self.0.transport.connector();
+            let channel = connector.connect(address, NEW_MEMBER_TIMEOUT).await?;
+            let response =
                 ClusterServiceClient::new(channel).get_status(pb::GetStatusRequest {}).await;
-            answer.map_err(|status| anyhow!("{address}: {}", reason(&status)))
+            response.map_err(|status| anyhow!("{address}: {}", reason(&status)))
         };
         let own = &self.0.node.owner.cluster;
-        let found = match tokio::time::timeout(CANDIDATE_TIMEOUT, request).await {
-            Ok(Ok(answer)) => answer.into_inner(),
+        let found = match tokio::time::timeout(NEW_MEMBER_TIMEOUT, request).await {
+            Ok(Ok(response)) => response.into_inner(),
             Ok(Err(error)) => {
-                return refuse(format!("{error:#}; start node {id} there before you add it"));
+                return reject(format!("{error:#}; start node {id} there before you add it"));
             }
             Err(_) => {
-                return refuse(format!("{address}: node {id} does not answer at this address"));
+                return reject(format!("{address}: node {id} does not respond at this address"));
             }
         };
         if found.cluster != *own {
             let other = found.cluster;
-            return refuse(format!("{address}: this node is of cluster {other:?}, not {own:?}"));
+            return reject(format!("{address}: this node is of cluster {other:?}, not {own:?}"));
         }
         if found.id != id {
-            return refuse(format!("{address} is the address of node {}, not {id}", found.id));
+            return reject(format!("{address} is the address of node {}, not {id}", found.id));
         }
         Ok(())
     }
 }
 
 fn member(view: MemberView) -> pb::MemberStatus {
-    let member = Member { address: view.address.into(), standing: view.standing };
+    let member = Member { address: view.address.into(), role: view.role };
     pb::MemberStatus {
         member: Some(wire::entry::encode_member(view.id, &member)),
         match_index: view.matched.map(|index| index.0),
@@ -107,9 +107,9 @@ impl ClusterService for Service {
             let problem = format!("{address}: not a host and port, such as 127.0.0.1:50076");
             return Err(invalid("address", problem));
         }
-        self.check_candidate(request.id, &address).await?;
-        let standing = if request.learner { Standing::Learner } else { Standing::Joining };
-        self.change_cluster(Change::Add(NodeId(request.id), address, standing), route_to).await?;
+        self.check_new_member(request.id, &address).await?;
+        let role = if request.learner { MemberRole::Learner } else { MemberRole::Joining };
+        self.change_cluster(ConfChange::Add(NodeId(request.id), address, role), route_to).await?;
         Ok(Response::new(pb::AddMemberResponse {}))
     }
 
@@ -118,7 +118,8 @@ impl ClusterService for Service {
         request: tonic::Request<pb::PromoteMemberRequest>,
     ) -> Result<Response<pb::PromoteMemberResponse>, Status> {
         let request = request.get_ref();
-        self.change_cluster(Change::Promote(NodeId(request.id)), route(request.route())).await?;
+        self.change_cluster(ConfChange::Promote(NodeId(request.id)), route(request.route()))
+            .await?;
         Ok(Response::new(pb::PromoteMemberResponse {}))
     }
 
@@ -127,7 +128,7 @@ impl ClusterService for Service {
         request: tonic::Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
         let request = request.get_ref();
-        self.change_cluster(Change::Remove(NodeId(request.id)), route(request.route())).await?;
+        self.change_cluster(ConfChange::Remove(NodeId(request.id)), route(request.route())).await?;
         Ok(Response::new(pb::RemoveMemberResponse {}))
     }
 
@@ -137,9 +138,9 @@ impl ClusterService for Service {
     ) -> Result<Response<pb::TransferLeadershipResponse>, Status> {
         let request = request.get_ref();
         let successor = request.to.map(NodeId);
-        self.change_cluster(Change::Transfer(successor), route(request.route())).await?;
+        self.change_cluster(ConfChange::Transfer(successor), route(request.route())).await?;
         let leader = successor.or(self.view().await?.leader);
-        // Not "unavailable", which clients answer with another transfer.
+        // Not "unavailable", because clients would retry the transfer.
         let leader = leader.ok_or_else(|| Status::unknown("the new leader is not known yet"))?;
         Ok(Response::new(pb::TransferLeadershipResponse { leader: leader.0 }))
     }
@@ -148,7 +149,7 @@ impl ClusterService for Service {
         &self,
         _: tonic::Request<pb::TakeSnapshotRequest>,
     ) -> Result<Response<pb::TakeSnapshotResponse>, Status> {
-        self.submit(Route::Here, Request::Compact).await?;
+        self.submit(Route::Redirect, Request::Compact).await?;
         let last = self.view().await?.snapshot;
         let written = self.0.node.storage.snapshot_written(last).await;
         written.map_err(|error| Status::internal(format!("{error:#}")))?;

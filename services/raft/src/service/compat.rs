@@ -1,7 +1,7 @@
-//! The course's `RaftService`: the calls of its client, translated to our service. Its values are
-//! numbers, which the store keeps as decimal text.
+//! The `RaftService` of the course document (see `docs/origin.md`): the calls of its legacy client,
+//! translated to our service. Its values are numbers, which the store keeps as decimal text.
 
-use proto::compat as course;
+use proto::compat;
 use proto::compat::raft_service_server::{RaftService, RaftServiceServer};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_server::RaftService as _;
@@ -9,51 +9,51 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 
-pub(super) struct Course(Service);
+pub(super) struct CompatService(Service);
 
-pub(super) fn server(service: Service) -> RaftServiceServer<Course> {
-    RaftServiceServer::new(Course(service))
+pub(super) fn server(service: Service) -> RaftServiceServer<CompatService> {
+    RaftServiceServer::new(CompatService(service))
 }
 
 #[tonic::async_trait]
-impl RaftService for Course {
+impl RaftService for CompatService {
     async fn get_leader(
         &self,
-        request: Request<course::GetLeaderRequest>,
-    ) -> Result<Response<course::GetLeaderResponse>, Status> {
+        request: Request<compat::GetLeaderRequest>,
+    ) -> Result<Response<compat::GetLeaderResponse>, Status> {
         let leader = self.0.get_leader(request.map(|_| pb::GetLeaderRequest {})).await?;
         let pb::GetLeaderResponse { id, address } = leader.into_inner();
         // An empty response would name node 0.
         let id = id.ok_or_else(|| Status::unavailable("there is no leader; retry"))?;
         let too_large = |_| Status::out_of_range(format!("the leader's id {id} is no int32"));
         let leader_id = i32::try_from(id).map_err(too_large)?;
-        Ok(Response::new(course::GetLeaderResponse { leader_id, address }))
+        Ok(Response::new(compat::GetLeaderResponse { leader_id, address }))
     }
 
     async fn suspend(
         &self,
-        request: Request<course::SuspendRequest>,
-    ) -> Result<Response<course::SuspendResponse>, Status> {
+        request: Request<compat::SuspendRequest>,
+    ) -> Result<Response<compat::SuspendResponse>, Status> {
         self.0.suspend_for(request.get_ref().period.into())?;
-        Ok(Response::new(course::SuspendResponse {}))
+        Ok(Response::new(compat::SuspendResponse {}))
     }
 
     async fn set_val(
         &self,
-        request: Request<course::SetValRequest>,
-    ) -> Result<Response<course::SetValResponse>, Status> {
+        request: Request<compat::SetValRequest>,
+    ) -> Result<Response<compat::SetValResponse>, Status> {
         let ours = request.map(|it| pb::SetValRequest { key: it.key, value: it.value.to_string() });
-        Ok(self.0.set_val(ours).await?.map(|it| course::SetValResponse { success: it.success }))
+        Ok(self.0.set_val(ours).await?.map(|it| compat::SetValResponse { success: it.success }))
     }
 
     async fn get_val(
         &self,
-        request: Request<course::GetValRequest>,
-    ) -> Result<Response<course::GetValResponse>, Status> {
+        request: Request<compat::GetValRequest>,
+    ) -> Result<Response<compat::GetValResponse>, Status> {
         let found = self.0.get_val(request.map(|it| pb::GetValRequest { key: it.key })).await?;
         let pb::GetValResponse { success, value } = found.into_inner();
         let no_number = |_| Status::out_of_range("the value is no int32; use `ensemble raft get`");
         let value = if success { value.parse().map_err(no_number)? } else { 0 };
-        Ok(Response::new(course::GetValResponse { success, value }))
+        Ok(Response::new(compat::GetValResponse { success, value }))
     }
 }

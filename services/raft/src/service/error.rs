@@ -1,10 +1,10 @@
-//! Converts refusals into gRPC statuses, whose codes say whether to retry.
+//! Converts the protocol's errors into gRPC statuses, whose codes say whether to retry.
 
 use std::time::Duration;
 
 use chassis::server::status::{self, exhausted, invalid};
 use protocol::NodeId;
-use raft_protocol::{Refusal, Route};
+use raft_protocol::{Error, Route};
 use tonic::{Code, Status};
 
 use super::Service;
@@ -19,9 +19,9 @@ pub(super) fn status_with_reason(
     code: Code,
     reason: &str,
     message: String,
-    facts: impl IntoIterator<Item = (&'static str, String)>,
+    metadata: impl IntoIterator<Item = (&'static str, String)>,
 ) -> Status {
-    status::status_with_reason(DOMAIN, code, reason, message, facts)
+    status::status_with_reason(DOMAIN, code, reason, message, metadata)
 }
 
 impl Service {
@@ -36,96 +36,96 @@ impl Service {
         if *self.0.has_leader.borrow() {
             return None;
         }
-        let members = self.0.peers.members_without_me()?.join(",");
+        let members = self.0.transport.members_without_me()?.join(",");
         let message = format!(
-            "node {} was removed from the cluster; nothing was done, ask one of {members}",
+            "node {} was removed from the cluster; nothing was done, try one of {members}",
             self.0.node.id.0
         );
         Some(status_with_reason(Code::Unavailable, "REMOVED", message, [("members", members)]))
     }
 
-    pub(super) fn refusal_status(&self, refusal: Refusal, route: Route) -> Status {
+    pub(super) fn error_status(&self, error: Error, route: Route) -> Status {
         let precondition = |reason, message: String| {
             status_with_reason(Code::FailedPrecondition, reason, message, [])
         };
-        match refusal {
-            Refusal::NotLeader(hint) => self.not_leader(hint, route),
-            Refusal::Busy => {
+        match error {
+            Error::NotLeader(hint) => self.not_leader(hint, route),
+            Error::Busy => {
                 exhausted("too many requests are waiting; nothing was done, retry soon", BUSY_DELAY)
             }
-            Refusal::Full => status_with_reason(
+            Error::Full => status_with_reason(
                 Code::ResourceExhausted,
                 "FULL",
                 "the store is full; nothing was done: delete keys, or raise RAFT_STORE_MIB".into(),
                 [],
             ),
-            Refusal::HandingOver => status_with_reason(
+            Error::TransferInProgress => status_with_reason(
                 Code::Unavailable,
-                "HANDING_OVER",
+                "TRANSFER_IN_PROGRESS",
                 "the leader is transferring its leadership; nothing was done, retry".into(),
                 [],
             ),
-            Refusal::Overwritten => status_with_reason(
+            Error::Overwritten => status_with_reason(
                 Code::Aborted,
                 "OVERWRITTEN",
                 "a new leader has replaced the entry; nothing was done, retry".into(),
                 [],
             ),
-            Refusal::Unknown => status_with_reason(
+            Error::Unknown => status_with_reason(
                 Code::Unknown,
                 "UNKNOWN",
                 "the leader changed; the request may have been executed".into(),
                 [],
             ),
-            Refusal::ChangePending => precondition(
+            Error::ChangePending => precondition(
                 "CHANGE_PENDING",
                 "another membership change is in progress; nothing was done, retry when it has \
                  finished"
                     .into(),
             ),
-            Refusal::NoMember(id) => {
+            Error::NoMember(id) => {
                 let message = format!("member {} does not exist or cannot do this", id.0);
                 status_with_reason(Code::NotFound, "NO_MEMBER", message, [])
             }
-            Refusal::AlreadyVoter(id) => {
+            Error::AlreadyVoter(id) => {
                 precondition("ALREADY_VOTER", format!("member {} is already a voter", id.0))
             }
-            Refusal::Behind(id, lag) => precondition(
+            Error::Behind(id, lag) => precondition(
                 "BEHIND",
                 format!("member {} lacks {lag} entries; retry when it has caught up", id.0),
             ),
-            Refusal::LastVoter => {
+            Error::LastVoter => {
                 precondition("LAST_VOTER", "this is the last voter of the cluster".into())
             }
-            Refusal::NoHeir => precondition(
-                "NO_HEIR",
+            Error::NoTransferTarget => precondition(
+                "NO_TRANSFER_TARGET",
                 "no voter was ready to take over; the leader is unchanged".into(),
             ),
-            Refusal::TooManyMembers => precondition(
+            Error::TooManyMembers => precondition(
                 "TOO_MANY_MEMBERS",
                 format!("a cluster has at most {} members", raft_protocol::MEMBERS_LIMIT),
             ),
-            Refusal::Invalid(field, problem) => invalid(field, problem),
+            Error::Invalid(field, problem) => invalid(field, problem),
         }
     }
 
     fn not_leader(&self, hint: Option<NodeId>, route: Route) -> Status {
-        let address = hint.and_then(|leader| self.0.peers.address(leader));
-        let mut facts = Vec::new();
+        let address = hint.and_then(|leader| self.0.transport.address(leader));
+        let mut metadata = Vec::new();
         if let Some(leader) = hint {
-            facts.push(("leader_id", leader.0.to_string()));
+            metadata.push(("leader_id", leader.0.to_string()));
         }
         let message = match &address {
             Some(address) => {
-                format!("this node is not the leader; nothing was done, ask {address}")
+                format!("this node is not the leader; nothing was done, try {address}")
             }
             None => "there is no leader at the moment; nothing was done, retry".to_owned(),
         };
-        facts.extend(address.map(|address| ("leader_address", address)));
+        metadata.extend(address.map(|address| ("leader_address", address)));
         let code = match route {
-            Route::Here => Code::FailedPrecondition,
+            Route::Redirect => Code::FailedPrecondition,
             Route::Forward => Code::Unavailable,
         };
-        status_with_reason(code, "NOT_LEADER", message, facts)
+        status_with_reason(code, "NOT_LEADER", message, metadata)
     }
 }

@@ -6,21 +6,21 @@ use chassis::telemetry::{Metric, lost_messages};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, Meter};
 use protocol::NodeId;
-use raft_protocol::{Refusal, View};
+use raft_protocol::{Error, View};
 
 #[derive(Debug)]
 pub(crate) struct Metrics {
     lost: Counter<u64>,
-    refused: Counter<u64>,
-    synced: Histogram<f64>,
+    failed_requests: Counter<u64>,
+    sync_duration: Histogram<f64>,
 }
 
 pub(crate) const GAUGES: [Metric<View>; 11] = [
     ("ensemble.raft.term", "The current term.", |view| view.term.0),
-    ("ensemble.raft.leads", "1 if the node is the leader, else 0.", |view| {
+    ("ensemble.raft.is_leader", "1 if the node is the leader, else 0.", |view| {
         u64::from(view.leader == Some(view.id))
     }),
-    ("ensemble.raft.led", "1 if a leader is known, else 0.", |view| {
+    ("ensemble.raft.has_leader", "1 if a leader is known, else 0.", |view| {
         u64::from(view.leader.is_some())
     }),
     ("ensemble.raft.log.last", "The last entry of the log.", |view| view.last.0),
@@ -35,43 +35,43 @@ pub(crate) const GAUGES: [Metric<View>; 11] = [
 
 impl Metrics {
     pub(crate) fn new(meter: &Meter) -> Self {
-        let refused = meter
-            .u64_counter("ensemble.raft.refused")
-            .with_description("Rejected requests by reason.")
+        let failed_requests = meter
+            .u64_counter("ensemble.raft.failed_requests")
+            .with_description("Failed requests by reason.")
             .build();
-        let synced = meter
+        let sync_duration = meter
             .f64_histogram("ensemble.raft.sync.duration")
             .with_unit("s")
             .with_description("Time to make records durable.")
             .build();
-        Self { lost: lost_messages(meter), refused, synced }
+        Self { lost: lost_messages(meter), failed_requests, sync_duration }
     }
 
     pub(super) fn count_lost_message(&self, peer: NodeId) {
         self.lost.add(1, &[KeyValue::new("peer", peer.0.to_string())]);
     }
 
-    pub(super) fn count_refusal(&self, refusal: &Refusal) {
-        let reason = match refusal {
-            Refusal::NotLeader(_) => "not_leader",
-            Refusal::Busy => "busy",
-            Refusal::Full => "full",
-            Refusal::HandingOver => "handing_over",
-            Refusal::Overwritten => "overwritten",
-            Refusal::Unknown => "unknown",
-            Refusal::ChangePending
-            | Refusal::NoMember(_)
-            | Refusal::AlreadyVoter(_)
-            | Refusal::Behind(..)
-            | Refusal::LastVoter
-            | Refusal::NoHeir
-            | Refusal::TooManyMembers => "change",
-            Refusal::Invalid(..) => "invalid",
+    pub(super) fn count_error(&self, error: &Error) {
+        let reason = match error {
+            Error::NotLeader(_) => "not_leader",
+            Error::Busy => "busy",
+            Error::Full => "full",
+            Error::TransferInProgress => "transfer_in_progress",
+            Error::Overwritten => "overwritten",
+            Error::Unknown => "unknown",
+            Error::ChangePending
+            | Error::NoMember(_)
+            | Error::AlreadyVoter(_)
+            | Error::Behind(..)
+            | Error::LastVoter
+            | Error::NoTransferTarget
+            | Error::TooManyMembers => "change",
+            Error::Invalid(..) => "invalid",
         };
-        self.refused.add(1, &[KeyValue::new("reason", reason)]);
+        self.failed_requests.add(1, &[KeyValue::new("reason", reason)]);
     }
 
     pub(super) fn record_sync(&self, took: Duration) {
-        self.synced.record(took.as_secs_f64(), &[]);
+        self.sync_duration.record(took.as_secs_f64(), &[]);
     }
 }

@@ -11,8 +11,8 @@ use protocol::{NodeId, RequestId, Trace};
 use raft_protocol::store::Command;
 use raft_protocol::{Index, Message, Payload, Record};
 
-/// The most spans for one write to disk. Further entries get none.
-const APPENDING_LIMIT: usize = 64;
+/// The maximum number of spans for one write to disk. Further entries get none.
+const APPEND_SPANS_LIMIT: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SpanKey {
@@ -46,11 +46,11 @@ impl CommandSpans {
     /// Ends the span of a forwarded command when its outcome is sent.
     pub(super) fn sent(&self, to: NodeId, message: &Message) {
         if self.telemetry.traces()
-            && let Message::Proposed(request_id, outcome) = message
+            && let Message::ProposeResponse(request_id, outcome) = message
         {
             self.spans.end(SpanKey::Proposal(to, *request_id), |span| {
-                if let Err(refusal) = outcome {
-                    span.fail(format!("{refusal:?}"));
+                if let Err(error) = outcome {
+                    span.fail(format!("{error:?}"));
                 }
             });
         }
@@ -74,7 +74,7 @@ impl CommandSpans {
         }
         let entries = records.iter().flat_map(|record| match record {
             Record::Append(entries) => &entries[..],
-            Record::Ballot(..) | Record::Compact(_) | Record::Install(_) => &[],
+            Record::HardState(..) | Record::Compact(_) | Record::Install(_) => &[],
         });
         let spans = entries.filter_map(|entry| {
             let Payload::Command(command) = &entry.payload else { return None };
@@ -83,7 +83,7 @@ impl CommandSpans {
             set_index(&span, entry.index);
             (!span.is_none()).then_some(span)
         });
-        spans.take(APPENDING_LIMIT).collect()
+        spans.take(APPEND_SPANS_LIMIT).collect()
     }
 }
 

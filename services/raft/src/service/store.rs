@@ -2,7 +2,7 @@
 
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "each function asks for one kind of answer: every other is the same mistake"
+    reason = "each function expects one kind of response: all others are the same error"
 )]
 
 use std::pin::Pin;
@@ -12,12 +12,12 @@ use chassis::server::status::invalid;
 use chassis::telemetry::Span;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::store_service_server::StoreService;
-use raft_protocol::store::{Action, Answer, Command, Key, Query};
+use raft_protocol::store::{Action, Command, Key, Query, StoreResponse};
 use raft_protocol::{Request, Route};
 use tokio_stream::Stream;
 use tonic::{Code, Response, Status};
 
-use super::refusal::status_with_reason;
+use super::error::status_with_reason;
 use super::{Service, route, unexpected_response};
 use crate::wire;
 use crate::wire::entry::millis;
@@ -26,29 +26,35 @@ const RANGE_DEFAULT: usize = 1000;
 const RANGE_LIMIT: u32 = 10_000;
 
 impl Service {
-    /// Replicates a command and returns its answer.
+    /// Replicates a command and returns its response.
     async fn propose(
         &self,
         action: Action,
-        ordinal: Option<pb::Ordinal>,
+        session_sequence: Option<pb::SessionSequence>,
         route: Route,
-    ) -> Result<Answer, Status> {
-        let ordinal = ordinal.map(wire::entry::decode_ordinal).transpose()?;
-        let command = Command { ordinal, action, trace: Span::current().trace() };
+    ) -> Result<StoreResponse, Status> {
+        let session_sequence =
+            session_sequence.map(wire::entry::decode_session_sequence).transpose()?;
+        let command = Command { session_sequence, action, trace: Span::current().trace() };
         let outcome =
             self.submit(route, |request_id| Request::Propose(request_id, command, route)).await?;
-        check_answer(outcome.ok_or_else(unexpected_response)?.0)
+        check_response(outcome.ok_or_else(unexpected_response)?.0)
     }
 
-    /// Returns the answer to a query, and the applied index that it reflects.
-    async fn read(&self, query: Query, stale: bool, route: Route) -> Result<(Answer, u64), Status> {
+    /// Returns the response to a query, and the applied index that it reflects.
+    async fn read(
+        &self,
+        query: Query,
+        stale: bool,
+        route: Route,
+    ) -> Result<(StoreResponse, u64), Status> {
         let request = |request_id| match stale {
-            true => Request::Peek(request_id, query),
+            true => Request::StaleRead(request_id, query),
             false => Request::Read(request_id, query, route),
         };
         let outcome = self.submit(route, request).await?;
-        let (answer, applied) = outcome.ok_or_else(unexpected_response)?;
-        Ok((check_answer(answer)?, applied.0))
+        let (response, applied) = outcome.ok_or_else(unexpected_response)?;
+        Ok((check_response(response)?, applied.0))
     }
 
     pub(super) async fn put_value(&self, put: pb::PutRequest) -> Result<pb::PutResponse, Status> {
@@ -60,7 +66,7 @@ impl Service {
             lease: put.lease.map(wire::entry::lease_id).transpose()?,
             condition: wire::entry::decode_condition(put.condition)?,
         };
-        written(&key, self.propose(action, put.ordinal, route_to).await?)
+        write_response(&key, self.propose(action, put.session_sequence, route_to).await?)
     }
 
     pub(super) async fn look_up(
@@ -70,7 +76,7 @@ impl Service {
         route: Route,
     ) -> Result<pb::GetResponse, Status> {
         match self.read(Query::Get(key.clone()), stale, route).await? {
-            (Answer::Item(item), applied) => {
+            (StoreResponse::Item(item), applied) => {
                 let item = item.map(|item| wire::state::encode_item(&key, &item));
                 Ok(pb::GetResponse { item, applied })
             }
@@ -80,13 +86,13 @@ impl Service {
 }
 
 /// Returns the response to a put, which has the same fields as that to a deletion.
-fn written(key: &Key, answer: Answer) -> Result<pb::PutResponse, Status> {
-    match answer {
-        Answer::Put { version, previous } | Answer::Deleted { version, previous } => {
+fn write_response(key: &Key, response: StoreResponse) -> Result<pb::PutResponse, Status> {
+    match response {
+        StoreResponse::Put { version, previous } | StoreResponse::Deleted { version, previous } => {
             let (version, previous) = (version.0, previous.map(|previous| previous.0));
             Ok(pb::PutResponse { done: true, version, previous, current: None })
         }
-        Answer::Unmet(item) => {
+        StoreResponse::ConditionFailed(item) => {
             let current = item.map(|item| wire::state::encode_item(key, &item));
             Ok(pb::PutResponse { current, ..<_>::default() })
         }
@@ -94,14 +100,14 @@ fn written(key: &Key, answer: Answer) -> Result<pb::PutResponse, Status> {
     }
 }
 
-/// Converts answers about missing leases, sessions and stored responses into errors.
-fn check_answer(answer: Answer) -> Result<Answer, Status> {
-    match answer {
-        Answer::NoLease(lease) => {
+/// Converts responses about missing leases, sessions and stored responses into errors.
+fn check_response(response: StoreResponse) -> Result<StoreResponse, Status> {
+    match response {
+        StoreResponse::NoLease(lease) => {
             let message = format!("there is no lease {}; it may have expired", lease.0);
             Err(status_with_reason(Code::NotFound, "NO_LEASE", message, []))
         }
-        Answer::NoSession(session) => {
+        StoreResponse::NoSession(session) => {
             let message = format!(
                 "there is no session {}; it may have expired, and its last commands may have been \
                  executed",
@@ -109,11 +115,16 @@ fn check_answer(answer: Answer) -> Result<Answer, Status> {
             );
             Err(status_with_reason(Code::NotFound, "NO_SESSION", message, []))
         }
-        Answer::Forgotten => {
+        StoreResponse::ResponseDiscarded => {
             let message = "the response to this command of the session is no longer stored";
-            Err(status_with_reason(Code::FailedPrecondition, "FORGOTTEN", message.into(), []))
+            Err(status_with_reason(
+                Code::FailedPrecondition,
+                "RESPONSE_DISCARDED",
+                message.into(),
+                [],
+            ))
         }
-        answer => Ok(answer),
+        response => Ok(response),
     }
 }
 
@@ -147,8 +158,8 @@ impl StoreService for Service {
         let key = wire::entry::key(&request.key)?;
         let condition = wire::entry::decode_condition(request.condition)?;
         let action = Action::Delete { key: key.clone(), condition };
-        let answer = self.propose(action, request.ordinal, route_to).await?;
-        let pb::PutResponse { done, version, previous, current } = written(&key, answer)?;
+        let response = self.propose(action, request.session_sequence, route_to).await?;
+        let pb::PutResponse { done, version, previous, current } = write_response(&key, response)?;
         Ok(Response::new(pb::DeleteResponse { done, version, previous, current }))
     }
 
@@ -171,7 +182,7 @@ impl StoreService for Service {
             limit,
         };
         match self.read(query, request.stale, route_to).await? {
-            (Answer::Items(items, more), applied) => {
+            (StoreResponse::Items(items, more), applied) => {
                 let items =
                     items.iter().map(|(key, item)| wire::state::encode_item(key, item)).collect();
                 Ok(Response::new(pb::RangeResponse { items, more, applied }))
@@ -195,8 +206,8 @@ impl StoreService for Service {
     ) -> Result<Response<pb::GrantLeaseResponse>, Status> {
         let request = request.into_inner();
         let action = Action::Grant(Duration::from_millis(request.ttl_ms));
-        match self.propose(action, request.ordinal, route(request.route())).await? {
-            Answer::Granted(lease, ttl) => {
+        match self.propose(action, request.session_sequence, route(request.route())).await? {
+            StoreResponse::Granted(lease, ttl) => {
                 Ok(Response::new(pb::GrantLeaseResponse { lease: lease.0, ttl_ms: millis(ttl) }))
             }
             _ => Err(unexpected_response()),
@@ -210,7 +221,7 @@ impl StoreService for Service {
         let request = request.into_inner();
         let action = Action::KeepAlive(wire::entry::lease_id(request.lease)?);
         match self.propose(action, None, route(request.route())).await? {
-            Answer::KeptAlive(_, ttl) => {
+            StoreResponse::KeptAlive(_, ttl) => {
                 Ok(Response::new(pb::KeepLeaseAliveResponse { ttl_ms: millis(ttl) }))
             }
             _ => Err(unexpected_response()),
@@ -223,8 +234,8 @@ impl StoreService for Service {
     ) -> Result<Response<pb::RevokeLeaseResponse>, Status> {
         let request = request.into_inner();
         let action = Action::Revoke(wire::entry::lease_id(request.lease)?);
-        match self.propose(action, request.ordinal, route(request.route())).await? {
-            Answer::Revoked(keys) => Ok(Response::new(pb::RevokeLeaseResponse { keys })),
+        match self.propose(action, request.session_sequence, route(request.route())).await? {
+            StoreResponse::Revoked(keys) => Ok(Response::new(pb::RevokeLeaseResponse { keys })),
             _ => Err(unexpected_response()),
         }
     }
@@ -236,11 +247,13 @@ impl StoreService for Service {
         let request = request.get_ref();
         let query = Query::Lease(wire::entry::lease_id(request.lease)?);
         match self.read(query, false, route(request.route())).await? {
-            (Answer::Lease { ttl, left, keys }, _) => Ok(Response::new(pb::GetLeaseResponse {
-                ttl_ms: millis(ttl),
-                left_ms: millis(left),
-                keys,
-            })),
+            (StoreResponse::Lease { ttl, left, keys }, _) => {
+                Ok(Response::new(pb::GetLeaseResponse {
+                    ttl_ms: millis(ttl),
+                    left_ms: millis(left),
+                    keys,
+                }))
+            }
             _ => Err(unexpected_response()),
         }
     }
@@ -250,7 +263,7 @@ impl StoreService for Service {
         request: tonic::Request<pb::OpenSessionRequest>,
     ) -> Result<Response<pb::OpenSessionResponse>, Status> {
         match self.propose(Action::OpenSession, None, route(request.get_ref().route())).await? {
-            Answer::Opened(session) => {
+            StoreResponse::Opened(session) => {
                 Ok(Response::new(pb::OpenSessionResponse { session: session.0 }))
             }
             _ => Err(unexpected_response()),
@@ -264,7 +277,7 @@ impl StoreService for Service {
         let request = request.get_ref();
         let action = Action::CloseSession(wire::entry::session_id(request.session)?);
         match self.propose(action, None, route(request.route())).await? {
-            Answer::Closed => Ok(Response::new(pb::CloseSessionResponse {})),
+            StoreResponse::Closed => Ok(Response::new(pb::CloseSessionResponse {})),
             _ => Err(unexpected_response()),
         }
     }

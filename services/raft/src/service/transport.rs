@@ -1,12 +1,12 @@
-//! The links to the other members, and the check of incoming links.
+//! The transport: the links to the other members, and the handshake of incoming links.
 //!
 //! Every data directory has a random identity. A node records the identity of each member on first
 //! contact and rejects another identity under the same id, because that node has lost the votes and
 //! entries that this one counted on. Removed members are forgotten, so they may rejoin with new
 //! data.
 //!
-//! A node that most voters reject ends only if it has just started. A running member never exits on
-//! another node's word: the addresses of its peers may belong to another cluster by now.
+//! A node that most voters reject ends only if it has just started. A running member never exits
+//! because of a rejection: the addresses of its peers may belong to another cluster by now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use chassis::client::channel::{Channel, Connector};
 use chassis::{Chassis, Events, Inbox, OneWayLink, Outgoing, Traffic};
 use proto::ensemble::raft::v1 as pb;
-use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;
+use proto::ensemble::raft::v1::peer_service_client::PeerServiceClient;
 use protocol::{Input, NodeId};
 use raft_protocol::{Configuration, Message, Raft};
 use tokio::sync::{oneshot, watch};
@@ -26,7 +26,7 @@ use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 use tracing::warn;
 
-use super::refusal::status_with_reason;
+use super::error::status_with_reason;
 use super::{Node, lock};
 use crate::wire;
 
@@ -34,20 +34,21 @@ const FROM: &str = "ensemble-from";
 const TO: &str = "ensemble-to";
 const ADDRESS: &str = "ensemble-address";
 const CLUSTER: &str = "ensemble-cluster";
-const FOUNDERS: &str = "ensemble-founders";
+const INITIAL_MEMBERS: &str = "ensemble-initial-members";
 const IDENTITY: &str = "ensemble-identity";
 const NON_MEMBERS_LIMIT: usize = 16;
 /// How long after its start a rejected node may end.
 const START_PERIOD: Duration = Duration::from_secs(10);
-/// A link that is open for this long counts as accepted, because only a rejection is answered.
+/// A link that is open for this long counts as accepted, because only a rejection has a response.
 const ACCEPTED_AFTER: Duration = Duration::from_secs(1);
 
-/// What the links of this node share: the headers with which it opens them, and who rejects them.
+/// The state that the links of this node share: the handshake headers, and the peers that reject
+/// them.
 struct LocalNode {
     me: NodeId,
     address: String,
     cluster: String,
-    founders: String,
+    initial_members: String,
     identity: u64,
     /// The other voters.
     voters: Mutex<BTreeSet<NodeId>>,
@@ -79,7 +80,7 @@ impl Peer {
 /// Receives the protocol's response to a unary `RequestVote` or `AppendEntries` call.
 type Caller = oneshot::Sender<Message>;
 
-pub(super) struct Peers {
+pub(super) struct PeerTransport {
     local: Arc<LocalNode>,
     connector: Connector,
     traffic: Traffic,
@@ -91,14 +92,14 @@ pub(super) struct Peers {
     callers: Mutex<BTreeMap<(NodeId, RpcKind), Caller>>,
 }
 
-/// A unary call of the original specification.
+/// The kind of a unary call of `PeerService`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RpcKind {
-    Vote,
-    Append,
+    RequestVote,
+    AppendEntries,
 }
 
-impl Peers {
+impl PeerTransport {
     pub(super) fn new(
         chassis: &Chassis,
         node: &Node,
@@ -109,7 +110,7 @@ impl Peers {
             me: node.id,
             address: node.address.clone(),
             cluster: node.owner.cluster.clone(),
-            founders: founders(&node.owner.founders),
+            initial_members: initial_members(&node.owner.initial_members),
             identity: node.storage.identity(),
             voters: Mutex::default(),
             rejected_by: Mutex::default(),
@@ -166,7 +167,7 @@ impl Peers {
     pub(super) fn update_members(&self, configuration: Arc<Configuration>) {
         let others = || configuration.members.iter().filter(|(id, _)| **id != self.local.me);
         *lock(&self.local.voters) = others()
-            .filter(|(_, member)| member.standing == raft_protocol::Standing::Voter)
+            .filter(|(_, member)| member.role == raft_protocol::MemberRole::Voter)
             .map(|(id, _)| *id)
             .collect();
         let mut known = lock(&self.known);
@@ -218,7 +219,7 @@ impl Peers {
             let local = local.clone();
             async move {
                 let request = local.link_request(to, outgoing)?;
-                let mut client = RaftServiceClient::new(channel);
+                let mut client = PeerServiceClient::new(channel);
                 let mut call = pin!(async { client.link(request).await.map(drop) });
                 let ended = match timeout(ACCEPTED_AFTER, &mut call).await {
                     Ok(ended) => ended,
@@ -232,20 +233,20 @@ impl Peers {
             }
         };
         let inbox = self.inbox.clone();
-        let tell_broken = move || {
+        let on_broken = move || {
             let inbox = inbox.clone();
             async move {
                 inbox.put(Input::Unreachable(to)).await;
             }
         };
         let (connector, sent) = (self.connector.clone(), self.traffic.to(&to.0.to_string()));
-        let link = OneWayLink::keep(connector, address.to_owned(), sent, open, tell_broken);
+        let link = OneWayLink::keep(connector, address.to_owned(), sent, open, on_broken);
         Peer { address: address.to_owned(), link, member, incoming: 0, identity: None }
     }
 
     /// Sends a message to a node. Returns false if it was dropped.
     pub(super) fn send(&self, to: NodeId, message: &Message) -> bool {
-        if let Some(kind) = answered_rpc(message)
+        if let Some(kind) = response_kind(message)
             && let Some(caller) = lock(&self.callers).remove(&(to, kind))
             // If the caller has gone away, the message goes to the node itself.
             && caller.send(message.clone()).is_ok()
@@ -263,9 +264,9 @@ impl Peers {
         from: NodeId,
         kind: RpcKind,
     ) -> oneshot::Receiver<Message> {
-        let (caller, answer) = oneshot::channel();
+        let (caller, response) = oneshot::channel();
         lock(&self.callers).insert((from, kind), caller);
-        answer
+        response
     }
 
     /// Whether the node is a member other than this one.
@@ -283,26 +284,26 @@ impl Peers {
             let value = metadata.get(name).and_then(|value| value.to_str().ok());
             value.ok_or_else(|| Status::invalid_argument(format!("{name}: missing")))
         };
-        let wrong = |name: &str| Status::invalid_argument(format!("{name}: malformed"));
-        let from = text(FROM)?.parse().map(NodeId).map_err(|_| wrong(FROM))?;
-        let identity = u64::from_str_radix(text(IDENTITY)?, 16).map_err(|_| wrong(IDENTITY))?;
-        let (cluster, founders) = (text(CLUSTER)?, text(FOUNDERS)?);
-        let refuse =
+        let malformed = |name: &str| Status::invalid_argument(format!("{name}: malformed"));
+        let from = text(FROM)?.parse().map(NodeId).map_err(|_| malformed(FROM))?;
+        let identity = u64::from_str_radix(text(IDENTITY)?, 16).map_err(|_| malformed(IDENTITY))?;
+        let (cluster, initial_members) = (text(CLUSTER)?, text(INITIAL_MEMBERS)?);
+        let reject =
             |reason, message| status_with_reason(Code::FailedPrecondition, reason, message, []);
         if cluster != self.local.cluster {
             let own = &self.local.cluster;
             let message = format!("this is cluster {own:?}, not {cluster:?}: set RAFT_CLUSTER");
-            return Err(refuse("OTHER_CLUSTER", message));
+            return Err(reject("OTHER_CLUSTER", message));
         }
-        let both = !founders.is_empty() && !self.local.founders.is_empty();
-        if both && founders != self.local.founders {
-            let own = &self.local.founders;
+        let both = !initial_members.is_empty() && !self.local.initial_members.is_empty();
+        if both && initial_members != self.local.initial_members {
+            let own = &self.local.initial_members;
             let message = format!(
-                "this node has the founding members {own}, not {founders}; all nodes need the same"
+                "this node has the initial members {own}, not {initial_members}; all nodes need the same"
             );
-            return Err(refuse("OTHER_FOUNDERS", message));
+            return Err(reject("OTHER_INITIAL_MEMBERS", message));
         }
-        // The sender counts the answers as those of the node that it has dialled.
+        // The sender attributes the responses to the node that it has dialled.
         if let Ok(to) = text(TO)
             && to != self.local.me.0.to_string()
         {
@@ -310,7 +311,7 @@ impl Peers {
             let message = format!(
                 "{address} is the address of node {me}, not {to}; all nodes need the same members"
             );
-            return Err(refuse("OTHER_NODE", message));
+            return Err(reject("OTHER_NODE", message));
         }
         // The identity of a node that is not a member is not recorded, because nothing depends on
         // its votes and entries. If it becomes a member while it is linked,
@@ -327,7 +328,7 @@ impl Peers {
                  the data is lost, remove the member and add it again",
                 from.0
             );
-            return Err(refuse("OTHER_IDENTITY", message));
+            return Err(reject("OTHER_IDENTITY", message));
         }
         if !self.add_incoming_link(from, text(ADDRESS)?, identity) {
             let message = format!(
@@ -339,27 +340,27 @@ impl Peers {
     }
 }
 
-/// The unary call that a message answers.
-fn answered_rpc(message: &Message) -> Option<RpcKind> {
+/// The kind of unary call to which a message is the response.
+fn response_kind(message: &Message) -> Option<RpcKind> {
     match message {
-        Message::Vote { .. } => Some(RpcKind::Vote),
-        Message::Appended { .. } => Some(RpcKind::Append),
-        Message::RequestVote { .. }
-        | Message::AppendEntries { .. }
-        | Message::InstallSnapshot { .. }
-        | Message::Installing { .. }
+        Message::RequestVoteResponse(_) => Some(RpcKind::RequestVote),
+        Message::AppendEntriesResponse(_) => Some(RpcKind::AppendEntries),
+        Message::RequestVote(_)
+        | Message::AppendEntries(_)
+        | Message::InstallSnapshot(_)
+        | Message::InstallSnapshotResponse(_)
         | Message::TimeoutNow { .. }
         | Message::Propose(..)
-        | Message::Proposed(..)
+        | Message::ProposeResponse(..)
         | Message::ReadIndex(_)
-        | Message::Readable(..)
-        | Message::Administer(..)
-        | Message::Administered(..) => None,
+        | Message::ReadIndexResponse(..)
+        | Message::ConfChange(..)
+        | Message::ConfChangeResponse(..) => None,
     }
 }
 
-fn founders(founders: &BTreeSet<NodeId>) -> String {
-    let ids = founders.iter().map(|id| id.0.to_string());
+fn initial_members(initial_members: &BTreeSet<NodeId>) -> String {
+    let ids = initial_members.iter().map(|id| id.0.to_string());
     ids.collect::<Vec<_>>().join(",")
 }
 
@@ -375,7 +376,7 @@ impl LocalNode {
             (TO, to.0.to_string()),
             (ADDRESS, self.address.clone()),
             (CLUSTER, self.cluster.clone()),
-            (FOUNDERS, self.founders.clone()),
+            (INITIAL_MEMBERS, self.initial_members.clone()),
             (IDENTITY, format!("{:016x}", self.identity)),
         ] {
             let value =
@@ -401,9 +402,9 @@ impl LocalNode {
 
     /// Records why a peer rejects this node, or that it does not. If most of the other voters do,
     /// a node that has just started stops, and any other reports it.
-    fn record_rejection(&self, peer: NodeId, why: Option<&str>) {
+    fn record_rejection(&self, peer: NodeId, reason: Option<&str>) {
         let mut rejected_by = lock(&self.rejected_by);
-        match why {
+        match reason {
             Some(_) => rejected_by.insert(peer),
             None => rejected_by.remove(&peer),
         };
@@ -415,12 +416,12 @@ impl LocalNode {
         if !is_rejected {
             return self.events.tell("is no longer rejected by most voters");
         }
-        let (me, why) = (self.me.0, why.unwrap_or("see the warnings in its log"));
+        let (me, reason) = (self.me.0, reason.unwrap_or("see the warnings in its log"));
         if let Some(reject) = lock(&self.reject).take() {
             // An error means that the process is exiting anyway.
-            let _ = reject.send(anyhow::anyhow!("the other nodes reject node {me}: {why}"));
+            let _ = reject.send(anyhow::anyhow!("the other nodes reject node {me}: {reason}"));
         } else {
-            self.events.tell(&format!("is not ready, because most voters reject it: {why}"));
+            self.events.tell(&format!("is not ready, because most voters reject it: {reason}"));
         }
     }
 }

@@ -18,16 +18,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use super::refusal::status_with_reason;
+use super::error::status_with_reason;
 use super::{Service, lock, shutting_down};
 use crate::wire;
 
-/// The most responses that are queued for one watcher.
+/// The maximum number of responses that are queued for one watcher.
 const QUEUE_LIMIT: usize = 1024;
-/// The most queued bytes of keys and values, unless a single response is larger.
+/// The maximum size of queued keys and values, in bytes, unless a single response is larger.
 const QUEUE_BYTES_LIMIT: usize = 8 << 20;
 const WATCHERS_LIMIT: usize = 1024;
-/// The most events from the history in one response, unless a single version has more.
+/// The maximum number of events from the history in one response, unless a single version has more.
 const EVENTS_LIMIT: usize = 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -63,8 +63,8 @@ impl Watchers {
             Ok(events) => watcher.send_history(&events, applied),
             Err(Compacted { earliest }) => {
                 let message = format!("the changes before version {earliest} were compacted");
-                let facts = [("earliest", earliest.to_string())];
-                let status = status_with_reason(Code::OutOfRange, "COMPACTED", message, facts);
+                let metadata = [("earliest", earliest.to_string())];
+                let status = status_with_reason(Code::OutOfRange, "COMPACTED", message, metadata);
                 // An error means that the client has disconnected.
                 let _ = watcher.sender.try_send(Err(status));
                 false
@@ -168,13 +168,13 @@ impl Service {
         self.check_membership()?;
         let (sender, receiver) = mpsc::channel(QUEUE_LIMIT);
         let queued_bytes = Arc::<AtomicUsize>::default();
-        let request_id = self.0.callers.request_id();
+        let request_id = self.0.pending_requests.request_id();
         {
             let mut all = lock(&self.0.watchers.all);
             all.retain(|_, watcher| !watcher.sender.is_closed());
             if all.len() >= WATCHERS_LIMIT {
                 let message =
-                    format!("this node already has {WATCHERS_LIMIT} watches; ask another node");
+                    format!("this node already has {WATCHERS_LIMIT} watches; try another node");
                 return Err(Status::resource_exhausted(message));
             }
             let queued_bytes = queued_bytes.clone();

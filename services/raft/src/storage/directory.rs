@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail};
 use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, open_directory, replace_file};
 
-use super::{meta, segment, snapshot};
-
 const UNFINISHED: &str = ".new";
 const LOCK: &str = "LOCK";
 
@@ -61,10 +59,7 @@ impl Directory {
     }
 
     /// Removes the files that [`Self::create`] did not finish. Other files belong to the user.
-    pub(super) fn clear_unfinished(&self) -> io::Result<()> {
-        let is_ours = |name: &str| {
-            name == meta::NAME || segment::sequence(name).is_some() || snapshot::is_snapshot(name)
-        };
+    pub(super) fn clear_unfinished(&self, is_ours: fn(&str) -> bool) -> io::Result<()> {
         for name in self.names()? {
             if name.strip_suffix(UNFINISHED).is_some_and(is_ours) {
                 self.remove(&name)?;
@@ -106,14 +101,14 @@ impl Directory {
     }
 
     /// An error about a failed operation, with the directory, the reason and the remedy.
-    pub(super) fn io_error(&self, doing: &str, error: &io::Error) -> anyhow::Error {
+    pub(super) fn io_error(&self, operation: &str, error: &io::Error) -> anyhow::Error {
         let full = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::FileTooLarge];
         let remedy = if full.contains(&error.kind()) {
             "free space or raise the limit, and restart the node; no acknowledged data is lost"
         } else {
             "check the disk and restart the node, which detects lost data"
         };
-        anyhow!("data directory {}: {doing}: {error}; {remedy}", self.path.display())
+        anyhow!("data directory {}: {operation}: {error}; {remedy}", self.path.display())
     }
 
     /// An error about a damaged file.

@@ -3,7 +3,7 @@
 //! A frame consists of its number, the length of its payload, a checksum of the payload, a checksum
 //! of these three fields, and the payload, padded with zeros to a multiple of four bytes. The
 //! CRC-32C checksums also cover the file's name and the frame's offset, so that bytes of another
-//! file or place are never accepted as a frame.
+//! file or offset are never accepted as a frame.
 
 use std::ops::Range;
 
@@ -40,8 +40,8 @@ impl Header {
         bytes[..8].copy_from_slice(&self.kind);
         bytes[8..12].copy_from_slice(&Self::FORMAT.to_le_bytes());
         let numbers = [self.origin.node, self.origin.identity, self.name[0], self.name[1]];
-        for (place, number) in bytes[12..44].chunks_exact_mut(8).zip(numbers) {
-            place.copy_from_slice(&number.to_le_bytes());
+        for (field, number) in bytes[12..44].chunks_exact_mut(8).zip(numbers) {
+            field.copy_from_slice(&number.to_le_bytes());
         }
         let checksum = crc32c(&bytes[..44]);
         bytes[44..].copy_from_slice(&checksum.to_le_bytes());

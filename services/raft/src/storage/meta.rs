@@ -21,25 +21,25 @@ pub(super) struct Meta {
     pub(super) node: NodeId,
     /// The random identity of the directory.
     pub(super) identity: u64,
-    pub(super) founders: BTreeSet<NodeId>,
+    pub(super) initial_members: BTreeSet<NodeId>,
     pub(super) peers: BTreeMap<NodeId, u64>,
 }
 
 impl Meta {
-    pub(super) fn of(owner: &Owner) -> Self {
+    pub(super) fn new(owner: &Owner) -> Self {
         Self {
             cluster: owner.cluster.clone(),
             node: owner.node,
             identity: chassis::seed(),
-            founders: owner.founders.clone(),
+            initial_members: owner.initial_members.clone(),
             peers: BTreeMap::new(),
         }
     }
 
     pub(super) fn write(&self, directory: &Directory) -> io::Result<()> {
         let text = serde_json::to_string(self).expect("names and numbers can be written");
-        let check = crc32c::crc32c(text.as_bytes());
-        let text = format!("{KIND} {FORMAT}\n{check:08x}\n{text}\n");
+        let checksum = crc32c::crc32c(text.as_bytes());
+        let text = format!("{KIND} {FORMAT}\n{checksum:08x}\n{text}\n");
         directory.create(NAME, |file| file.write_all(text.as_bytes()))?;
         Ok(())
     }
@@ -53,7 +53,7 @@ impl Meta {
         let text = text.map_err(|_| directory.damage_error(NAME, "it is not UTF-8"))?;
         let mut lines = text.splitn(3, '\n');
         let mut line = || lines.next().unwrap_or_default().trim_end_matches('\n');
-        let (kind, check, content) = (line(), line(), line());
+        let (kind, checksum, content) = (line(), line(), line());
         let format = kind.strip_prefix(KIND).and_then(|rest| rest.trim().parse::<u32>().ok());
         match format {
             None => {
@@ -66,7 +66,7 @@ impl Meta {
                 directory.path.display()
             ),
         }
-        if format!("{:08x}", crc32c::crc32c(content.as_bytes())) != check {
+        if format!("{:08x}", crc32c::crc32c(content.as_bytes())) != checksum {
             return Err(directory.damage_error(NAME, "its content has a wrong checksum"));
         }
         let meta = serde_json::from_str(content);
@@ -86,13 +86,13 @@ impl Meta {
                 owner.cluster
             );
         }
-        if self.founders != owner.founders {
+        if self.initial_members != owner.initial_members {
             bail!(
-                "data directory {path} was made for a cluster founded by {}; this node has {}; \
-                 restore the original founding members (membership changes happen in the running \
+                "data directory {path} was created with the initial members {}; this node has {}; \
+                 restore the original initial members (membership changes happen in the running \
                  cluster), or set RAFT_DIRECTORY to an empty directory",
-                list(&self.founders),
-                list(&owner.founders)
+                list(&self.initial_members),
+                list(&owner.initial_members)
             );
         }
         Ok(())
@@ -101,7 +101,7 @@ impl Meta {
 
 fn list(nodes: &BTreeSet<NodeId>) -> String {
     if nodes.is_empty() {
-        return "others, which it joined".into();
+        return "none, because it joined later".into();
     }
     let names = nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>();
     format!("nodes {}", names.join(", "))

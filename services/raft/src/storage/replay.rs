@@ -1,11 +1,11 @@
 //! Reads the log of a directory from its start.
 //!
-//! The first frame of every segment repeats the last entry's index and term, the ballot and the
+//! The first frame of every segment repeats the last entry's index and term, the hard state and the
 //! name of the snapshot. Earlier segments can therefore be removed once a snapshot contains their
 //! entries. Installing a snapshot over the log also starts a new segment.
 //!
 //! An incomplete frame at the very end comes from a crash during a write that was never
-//! acknowledged, and is cut off. Any other mismatch is damage, and an error.
+//! acknowledged, and is truncated. Any other mismatch is damage, and an error.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
-use raft_protocol::{Entry, Index, Term};
+use raft_protocol::{Entry, EntryId, Index, Term};
 
 use super::directory::Directory;
 use super::frame::{Frame, Header, Origin, Tail, u64_at};
@@ -24,11 +24,15 @@ use crate::wire::decode_entries;
 const LAST_BYTES: usize = 16;
 
 /// Encodes the last entry's index and term for the first frame of a segment.
-pub(super) fn encode_last((index, term): (Index, Term)) -> [u8; LAST_BYTES] {
+pub(super) fn encode_last(EntryId { index, term }: EntryId) -> [u8; LAST_BYTES] {
     let mut bytes = [0; LAST_BYTES];
     bytes[..8].copy_from_slice(&index.0.to_le_bytes());
     bytes[8..].copy_from_slice(&term.0.to_le_bytes());
     bytes
+}
+
+fn last_included(name: &pb::SnapshotName) -> EntryId {
+    EntryId { index: Index(name.last_index), term: Term(name.last_term) }
 }
 
 /// A segment before the current one, with the last entry that is still needed from it.
@@ -40,19 +44,19 @@ pub(super) struct ClosedSegment {
 
 #[derive(Debug, Default)]
 pub(super) struct LogState {
-    pub(super) ballot: Option<(Term, Option<NodeId>)>,
+    pub(super) hard_state: Option<(Term, Option<NodeId>)>,
     /// The latest snapshot that the log names.
-    pub(super) snapshot: (Index, Term),
+    pub(super) snapshot: EntryId,
     /// The entry before the first of `entries`.
-    base: (Index, Term),
+    base: EntryId,
     pub(super) entries: VecDeque<Arc<Entry>>,
     pub(super) frame_number: u64,
     pub(super) segments: VecDeque<ClosedSegment>,
 }
 
 impl LogState {
-    fn last(&self) -> (Index, Term) {
-        self.entries.back().map_or(self.base, |entry| (entry.index, entry.term))
+    fn last(&self) -> EntryId {
+        self.entries.back().map_or(self.base, |entry| entry.id())
     }
 
     /// Applies the next frame. `first` says whether it is the first of a segment.
@@ -66,7 +70,7 @@ impl LogState {
             true if payload.len() < LAST_BYTES => return Err("it is too short".into()),
             true => {
                 let last = payload.split_to(LAST_BYTES);
-                Some((Index(u64_at(&last, 0)), Term(u64_at(&last, 8))))
+                Some(EntryId { index: Index(u64_at(&last, 0)), term: Term(u64_at(&last, 8)) })
             }
             false => None,
         };
@@ -83,13 +87,13 @@ impl LogState {
     }
 
     /// Restarts the log after this entry, because the earlier ones were removed or replaced.
-    fn restart_after(&mut self, last: (Index, Term), records: &[pb::Record]) -> Result<(), String> {
+    fn restart_after(&mut self, last: EntryId, records: &[pb::Record]) -> Result<(), String> {
         let installed = records.iter().any(|record| {
             matches!(&record.record, Some(pb::record::Record::Snapshot(name))
-                if (Index(name.last_index), Term(name.last_term)) == last)
+                if last_included(name) == last)
         });
         if self.segments.len() > 1 && !installed {
-            let (expected, read) = (last.0, self.last().0);
+            let (expected, read) = (last.index, self.last().index);
             return Err(format!("the log should end at entry {expected}, and ends at {read}"));
         }
         (self.base, self.entries) = (last, VecDeque::new());
@@ -101,40 +105,41 @@ impl LogState {
 
     fn apply_record(&mut self, record: pb::Record) -> Result<(), String> {
         match record.record.ok_or("a record is empty")? {
-            pb::record::Record::Ballot(ballot) => {
-                let term = Term(ballot.term);
-                if self.ballot.is_some_and(|(before, _)| term < before) {
+            pb::record::Record::HardState(hard_state) => {
+                let term = Term(hard_state.term);
+                if self.hard_state.is_some_and(|(before, _)| term < before) {
                     return Err(format!("{term:?} follows a later term"));
                 }
-                self.ballot = Some((term, ballot.voted_for.map(NodeId)));
+                self.hard_state = Some((term, hard_state.voted_for.map(NodeId)));
                 Ok(())
             }
             pb::record::Record::Snapshot(name) => {
-                let named = (Index(name.last_index), Term(name.last_term));
-                if named.0 < self.snapshot.0 || self.last().0 < named.0 {
-                    return Err(format!("the snapshot at entry {} is out of order", named.0));
+                let named = last_included(&name);
+                if named.index < self.snapshot.index || self.last().index < named.index {
+                    return Err(format!("the snapshot at entry {} is out of order", named.index));
                 }
                 self.snapshot = named;
                 Ok(())
             }
             pb::record::Record::Append(entries) => {
                 let entries = decode_entries(entries.entries);
-                self.append(entries.map_err(|wrong| wrong.to_string())?)
+                self.append(entries.map_err(|error| error.to_string())?)
             }
         }
     }
 
     fn append(&mut self, entries: Vec<Arc<Entry>>) -> Result<(), String> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
-        let (from, end) = (first.index, self.last().0);
+        let (from, end) = (first.index, self.last().index);
         if end.next() < from {
             return Err(format!("entry {from} follows entry {end}"));
         }
-        if from <= self.base.0 {
+        if from <= self.base.index {
             // The entries that these replace were in segments that were removed.
-            (self.base, self.entries) = ((from.previous(), Term(0)), VecDeque::new());
+            (self.base, self.entries) =
+                (EntryId { index: from.previous(), term: Term(0) }, VecDeque::new());
         }
-        let kept = from.0 - self.base.0.next().0;
+        let kept = from.0 - self.base.index.next().0;
         self.entries.truncate(usize::try_from(kept).expect("there are no more in memory"));
         let segment = self.segments.back_mut().expect("a frame is in a segment");
         segment.last_index = segment.last_index.max(last.index);
@@ -144,16 +149,16 @@ impl LogState {
 
     /// Drops the entries in the snapshot, and checks that none is missing after it.
     fn apply_snapshot(&mut self) -> Result<(), String> {
-        let (index, term) = self.snapshot;
-        if index < self.base.0 {
-            let (first, last) = (index.next(), self.base.0);
+        let index = self.snapshot.index;
+        if index < self.base.index {
+            let (first, last) = (index.next(), self.base.index);
             return Err(format!("entries {first} to {last} are missing: earlier files are gone"));
         }
         let contained =
-            usize::try_from(index.0 - self.base.0.0).expect("the entries were in memory");
+            usize::try_from(index.0 - self.base.index.0).expect("the entries were in memory");
         let dropped = self.entries.drain(..contained.min(self.entries.len())).next_back();
-        let at_end = dropped.map_or(self.base, |entry| (entry.index, entry.term));
-        if contained > 0 && at_end != (index, term) {
+        let at_end = dropped.map_or(self.base, |entry| entry.id());
+        if contained > 0 && at_end != self.snapshot {
             return Err(format!("the snapshot at entry {index} is not of this log"));
         }
         self.base = self.snapshot;
@@ -167,7 +172,7 @@ pub(super) struct ReplayedLog {
     pub(super) state: LogState,
     pub(super) origin: Origin,
     pub(super) current: Segment,
-    /// The size of the incomplete frame that was cut off.
+    /// The size of the incomplete frame that was truncated.
     pub(super) torn: u64,
 }
 
@@ -231,14 +236,14 @@ impl Reader<'_> {
         }
         self.state.segments.push_back(ClosedSegment { sequence, last_index: Index(0) });
         for (number, frame) in scan.frames.iter().enumerate() {
-            let took = self.state.apply_frame(frame, number == 0);
-            took.map_err(|reason| self.damage_error(sequence, frame.offset, &reason))?;
+            let applied = self.state.apply_frame(frame, number == 0);
+            applied.map_err(|reason| self.damage_error(sequence, frame.offset, &reason))?;
         }
         self.current = Some((header, scan.end as u64));
         Ok(())
     }
 
-    /// Opens the current segment, cuts off an incomplete frame, and removes unneeded segments.
+    /// Opens the current segment, truncates an incomplete frame, and removes unneeded segments.
     fn finish(mut self, stale: Vec<u64>) -> anyhow::Result<ReplayedLog> {
         let Some((header, end)) = self.current else {
             return Err(self.directory.damage_error(&segment::name(1), "it is missing"));
@@ -266,7 +271,7 @@ impl Reader<'_> {
     }
 }
 
-/// Reads the log of a directory, and cuts off an incomplete frame at its end.
+/// Reads the log of a directory, and truncates an incomplete frame at its end.
 pub(super) fn read(directory: &Directory, origin: Origin) -> anyhow::Result<ReplayedLog> {
     let names = directory.names().map_err(|error| directory.io_error("list the log", &error))?;
     let mut sequences = names.iter().filter_map(|name| segment::sequence(name)).collect::<Vec<_>>();
@@ -309,7 +314,7 @@ mod tests {
                 let (index, term) = (Index(number - 1), Term(1));
                 // The length of the time varies, so that some frames need padding.
                 let time = Time(1 << (3 * number));
-                let entry = Entry { index, term, time, payload: Payload::Nothing };
+                let entry = Entry { index, term, time, payload: Payload::Noop };
                 let entries = pb::Entries { entries: encode_entries(&[Arc::new(entry)]) };
                 let record = Some(pb::record::Record::Append(entries));
                 records.push(pb::Record { record });

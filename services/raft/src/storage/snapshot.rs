@@ -1,4 +1,4 @@
-//! Snapshots: files with a frame for each piece, and a last frame with their count.
+//! Snapshots: files with a frame for each chunk, and a last frame with their count.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -6,12 +6,12 @@ use std::io::{self, Write as _};
 use bytes::Bytes;
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
-use raft_protocol::store::Assembly;
-use raft_protocol::{Index, Piece, Snapshot, Term};
+use raft_protocol::store::StoreBuilder;
+use raft_protocol::{EntryId, Snapshot, SnapshotChunk};
 
 use super::directory::Directory;
 use super::frame::{FRAME_HEADER, Header, Origin, Tail, u64_at};
-use crate::wire::{decode_piece, encode_piece};
+use crate::wire::{decode_chunk, encode_chunk};
 
 const KIND: [u8; 8] = *b"ENSRSNAP";
 /// The number of the last frame, which contains the count of the others.
@@ -20,7 +20,7 @@ const END: u64 = u64::MAX;
 /// snapshot.
 const SYNC_BYTES: usize = 4 << 20;
 
-pub(super) fn name((index, term): (Index, Term)) -> String {
+pub(super) fn name(EntryId { index, term }: EntryId) -> String {
     format!("snapshot-{:020}-{:020}", index.0, term.0)
 }
 
@@ -30,7 +30,7 @@ pub(super) fn is_snapshot(name: &str) -> bool {
     numbers.is_some_and(|(index, term)| is_number(index) && is_number(term))
 }
 
-fn header(origin: Origin, (index, term): (Index, Term)) -> Header {
+fn header(origin: Origin, EntryId { index, term }: EntryId) -> Header {
     Header { kind: KIND, origin, name: [index.0, term.0] }
 }
 
@@ -40,10 +40,11 @@ pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) 
         file.write_all(&header.encode())?;
         let (mut offset, mut count, mut unsynced) = (Header::LENGTH as u64, 0_u64, 0);
         let mut frame = vec![0; FRAME_HEADER];
-        let members = Piece::Configuration(snapshot.configuration.clone());
-        for piece in [members].into_iter().chain(snapshot.store.parts().map(Piece::Store)) {
+        let members = SnapshotChunk::Configuration(snapshot.configuration.clone());
+        for chunk in [members].into_iter().chain(snapshot.store.chunks().map(SnapshotChunk::Store))
+        {
             count += 1;
-            encode_piece(&piece).encode(&mut frame).expect("memory grows as it must");
+            encode_chunk(&chunk).encode(&mut frame).expect("memory grows as it must");
             header.seal(offset, count, &mut frame);
             file.write_all(&frame)?;
             offset += frame.len() as u64;
@@ -65,7 +66,7 @@ pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) 
 pub(super) fn read(
     directory: &Directory,
     origin: Origin,
-    last: (Index, Term),
+    last: EntryId,
 ) -> anyhow::Result<Snapshot> {
     let name = name(last);
     let damage = |reason: String| directory.damage_error(&name, &reason);
@@ -89,22 +90,22 @@ pub(super) fn read(
         return Err(damage("its end is missing".into()));
     }
     let mut configuration = None;
-    let mut assembly = Assembly::default();
+    let mut builder = StoreBuilder::default();
     for (number, frame) in (1..).zip(scan.frames) {
         let error_at =
             |reason: &str| damage(format!("the frame at offset {}: {reason}", frame.offset));
         if frame.number != number {
             return Err(error_at("it is out of order"));
         }
-        let piece = pb::SnapshotPiece::decode(frame.payload)
+        let chunk = pb::SnapshotChunk::decode(frame.payload)
             .map_err(|error| error_at(&error.to_string()))?;
-        match decode_piece(piece).map_err(|wrong| error_at(&wrong.to_string()))? {
-            Piece::Configuration(members) if number == 1 => configuration = Some(members),
-            Piece::Configuration(_) => return Err(error_at("it has members twice")),
-            Piece::Store(part) => assembly.add(part).map_err(error_at)?,
+        match decode_chunk(chunk).map_err(|error| error_at(&error.to_string()))? {
+            SnapshotChunk::Configuration(members) if number == 1 => configuration = Some(members),
+            SnapshotChunk::Configuration(_) => return Err(error_at("it has members twice")),
+            SnapshotChunk::Store(chunk) => builder.add(chunk).map_err(error_at)?,
         }
     }
     let configuration = configuration.ok_or_else(|| damage("it has no members".into()))?;
-    let store = assembly.finish().map_err(|reason| damage(reason.into()))?;
+    let store = builder.finish().map_err(|reason| damage(reason.into()))?;
     Ok(Snapshot { last, configuration, store })
 }

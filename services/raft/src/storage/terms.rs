@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft_protocol::{Entry, Index, Term};
+use raft_protocol::{Entry, EntryId, Index, Term};
 
 /// The term of each log entry, as runs of equal terms.
 #[derive(Debug)]
@@ -14,12 +14,13 @@ pub(super) struct LogTerms {
 }
 
 impl LogTerms {
-    pub(super) fn after(base: (Index, Term)) -> Self {
-        Self { runs: [base].into(), last: base.0 }
+    pub(super) fn after(base: EntryId) -> Self {
+        Self { runs: [(base.index, base.term)].into(), last: base.index }
     }
 
-    pub(super) fn last(&self) -> (Index, Term) {
-        (self.last, *self.runs.last_key_value().expect("there is always a run").1)
+    pub(super) fn last(&self) -> EntryId {
+        let (_, &term) = self.runs.last_key_value().expect("there is always a run");
+        EntryId { index: self.last, term }
     }
 
     pub(super) fn term(&self, index: Index) -> Option<Term> {
@@ -34,19 +35,19 @@ impl LogTerms {
         self.runs.retain(|start, _| *start < first.index);
         assert!(!self.runs.is_empty(), "entries in a snapshot are never removed");
         for entry in entries {
-            if self.last().1 != entry.term {
+            if self.last().term != entry.term {
                 self.runs.insert(entry.index, entry.term);
             }
             self.last = entry.index;
         }
     }
 
-    pub(super) fn compact(&mut self, base: (Index, Term)) {
-        if self.last <= base.0 {
+    pub(super) fn compact(&mut self, base: EntryId) {
+        if self.last <= base.index {
             *self = Self::after(base);
         } else {
-            self.runs.retain(|start, _| base.0 < *start);
-            self.runs.insert(base.0, base.1);
+            self.runs.retain(|start, _| base.index < *start);
+            self.runs.insert(base.index, base.term);
         }
     }
 }
@@ -60,7 +61,7 @@ mod tests {
     fn entries(first: u64, terms: &[u64]) -> Vec<Arc<Entry>> {
         let entry = |(index, &term)| {
             let (index, term) = (Index(index), Term(term));
-            Arc::new(Entry { index, term, time: Time(0), payload: Payload::Nothing })
+            Arc::new(Entry { index, term, time: Time(0), payload: Payload::Noop })
         };
         (first..).zip(terms).map(entry).collect()
     }
@@ -71,16 +72,16 @@ mod tests {
 
     #[test]
     fn terms_survive_overwrites_and_compaction() {
-        let mut log_terms = LogTerms::after((Index(0), Term(0)));
+        let mut log_terms = LogTerms::after(EntryId::default());
         log_terms.append(&entries(1, &[1, 1, 2, 2, 4]));
         let some = |numbers: &[u64]| numbers.iter().map(|&term| Some(term)).collect::<Vec<_>>();
         assert_eq!(terms(&log_terms)[..6], some(&[0, 1, 1, 2, 2, 4]));
         log_terms.append(&entries(4, &[5]));
         assert_eq!(terms(&log_terms)[..6], [some(&[0, 1, 1, 2, 5]), vec![None]].concat());
-        assert_eq!(log_terms.last(), (Index(4), Term(5)));
-        log_terms.compact((Index(2), Term(1)));
+        assert_eq!(log_terms.last(), EntryId { index: Index(4), term: Term(5) });
+        log_terms.compact(EntryId { index: Index(2), term: Term(1) });
         assert_eq!(terms(&log_terms)[..5], [vec![None; 2], some(&[1, 2, 5])].concat());
-        log_terms.compact((Index(4), Term(5)));
+        log_terms.compact(EntryId { index: Index(4), term: Term(5) });
         assert_eq!(terms(&log_terms)[4..6], [Some(5), None]);
         log_terms.append(&entries(5, &[5, 6]));
         assert_eq!(terms(&log_terms)[4..], [some(&[5, 5, 6]), vec![None]].concat());

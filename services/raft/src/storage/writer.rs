@@ -11,7 +11,7 @@ use std::{io, mem};
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
-use raft_protocol::{Index, Record, Snapshot, Term};
+use raft_protocol::{EntryId, Index, Record, Snapshot, Term};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::directory::Directory;
@@ -29,7 +29,7 @@ pub(super) enum Job {
     Persist(Vec<Record>, Reply<()>),
     WriteMeta(Meta, Reply<()>),
     /// A background thread has written a snapshot.
-    SnapshotWritten((Index, Term), io::Result<()>),
+    SnapshotWritten(EntryId, io::Result<()>),
     /// Finish pending snapshots and stop.
     Close(Reply<()>),
 }
@@ -46,11 +46,11 @@ pub(super) struct Writer {
     directory: Arc<Directory>,
     origin: Origin,
     frame_number: u64,
-    ballot: Option<(Term, Option<NodeId>)>,
-    snapshot: (Index, Term),
+    hard_state: Option<(Term, Option<NodeId>)>,
+    snapshot: EntryId,
     log: LogTerms,
     /// The last entry of the log after the last write.
-    durable: (Index, Term),
+    durable: EntryId,
     current: Segment,
     /// The last entry in the current segment.
     last_index: Index,
@@ -103,11 +103,11 @@ impl Writer {
             directory,
             origin,
             frame_number: state.frame_number,
-            ballot: state.ballot,
+            hard_state: state.hard_state,
             snapshot: state.snapshot,
             log,
             durable,
-            last_index: durable.0,
+            last_index: durable.index,
             current,
             closed_segments: state.segments,
             next_segment: None,
@@ -135,7 +135,7 @@ impl Writer {
             }
             Job::SnapshotWritten(name, outcome) => {
                 self.writing_snapshot = false;
-                // PendingRequests that wait for the snapshot see a failure in `progress`.
+                // Callers that wait for the snapshot see a failure in `progress`.
                 let _ = self.run_unless_failed(|writer| writer.snapshot_written(name, outcome));
             }
             Job::Close(done) => self.closing = Some(done),
@@ -159,12 +159,12 @@ impl Writer {
     /// Runs an operation unless an earlier one failed.
     fn run_unless_failed(
         &mut self,
-        act: impl FnOnce(&mut Self) -> anyhow::Result<()>,
+        operation: impl FnOnce(&mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         if let Some(failure) = &self.progress.borrow().failure {
             anyhow::bail!("storage has stopped because of an earlier error: {failure}");
         }
-        act(self).inspect_err(|error| {
+        operation(self).inspect_err(|error| {
             let failure = format!("{error:#}");
             tracing::error!(%failure, "storage failed");
             self.next_snapshot = None;
@@ -180,13 +180,13 @@ impl Writer {
         let mut batch = Vec::with_capacity(records.len());
         for record in records {
             match record {
-                Record::Ballot(term, vote) => {
-                    self.ballot = Some((term, vote));
-                    batch.push(ballot(term, vote));
+                Record::HardState(term, vote) => {
+                    self.hard_state = Some((term, vote));
+                    batch.push(encode_hard_state(term, vote));
                 }
                 Record::Append(entries) => {
                     self.log.append(&entries);
-                    self.last_index = self.last_index.max(self.log.last().0);
+                    self.last_index = self.last_index.max(self.log.last().index);
                     for entries in entries.chunks(ENTRIES_LIMIT) {
                         let entries = pb::Entries { entries: encode_for_disk(entries) };
                         let record = Some(pb::record::Record::Append(entries));
@@ -226,7 +226,7 @@ impl Writer {
             Some(next) => next,
             // The background thread failed, but the disk may have space again.
             None => self.segment_creator(sequence)()
-                .map_err(|error| self.directory.io_error(&format!("make {name}"), &error))?,
+                .map_err(|error| self.directory.io_error(&format!("create {name}"), &error))?,
         };
         let before = mem::replace(&mut self.current, next);
         self.closed_segments
@@ -237,13 +237,13 @@ impl Writer {
         let is_append =
             |record: &pb::Record| matches!(record.record, Some(pb::record::Record::Append(_)));
         if batch.iter().any(is_append) {
-            self.last_index = self.log.last().0;
+            self.last_index = self.log.last().index;
         }
-        let named = (self.snapshot.0 > Index(0)).then(|| snapshot_name(self.snapshot));
-        // The segment begins with the latest ballot, which no earlier one may follow.
-        batch.retain(|record| !matches!(record.record, Some(pb::record::Record::Ballot(_))));
-        let voted = self.ballot.map(|(term, vote)| ballot(term, vote));
-        let records = voted.into_iter().chain(named).chain(batch).collect();
+        let named = (self.snapshot.index > Index(0)).then(|| snapshot_name(self.snapshot));
+        // The segment begins with the latest hard state, which no earlier one may follow.
+        batch.retain(|record| !matches!(record.record, Some(pb::record::Record::HardState(_))));
+        let hard_state_record = self.hard_state.map(|(term, vote)| encode_hard_state(term, vote));
+        let records = hard_state_record.into_iter().chain(named).chain(batch).collect();
         self.append(encode_frame(&encode_last(self.durable), &pb::Records { records }))
     }
 
@@ -275,7 +275,7 @@ impl Writer {
 
     /// Writes a snapshot in the background, after the one that is being written.
     fn write_snapshot(&mut self, snapshot: Arc<Snapshot>) -> anyhow::Result<()> {
-        if snapshot.last.0 <= self.snapshot.0 {
+        if snapshot.last.index <= self.snapshot.index {
             return Ok(());
         }
         if self.writing_snapshot {
@@ -297,14 +297,10 @@ impl Writer {
     }
 
     /// Names a written snapshot in the log, and then removes the files that it replaces.
-    fn snapshot_written(
-        &mut self,
-        name: (Index, Term),
-        outcome: io::Result<()>,
-    ) -> anyhow::Result<()> {
+    fn snapshot_written(&mut self, name: EntryId, outcome: io::Result<()>) -> anyhow::Result<()> {
         let failed = |error| self.directory.io_error("write a snapshot", &error);
         outcome.map_err(failed)?;
-        if name.0 <= self.snapshot.0 {
+        if name.index <= self.snapshot.index {
             // A newer snapshot was installed in the meantime.
             if name != self.snapshot {
                 self.directory.remove(&snapshot::name(name)).map_err(failed)?;
@@ -323,10 +319,10 @@ impl Writer {
 
     /// Replaces the start of the log by a received snapshot.
     fn install_snapshot(&mut self, snapshot: &Snapshot) -> anyhow::Result<()> {
-        assert!(self.snapshot.0 < snapshot.last.0, "a snapshot is installed by who lacks it");
+        assert!(self.snapshot.index < snapshot.last.index, "an installed snapshot is newer");
         snapshot::write(&self.directory, self.origin, snapshot)
             .map_err(|error| self.directory.io_error("write a snapshot", &error))?;
-        let (index, term) = snapshot.last;
+        let EntryId { index, term } = snapshot.last;
         if self.log.term(index) == Some(term) {
             self.log.compact(snapshot.last);
         } else {
@@ -342,11 +338,11 @@ impl Writer {
         self.remove_obsolete_files(before)
     }
 
-    fn remove_obsolete_files(&mut self, before: (Index, Term)) -> anyhow::Result<()> {
+    fn remove_obsolete_files(&mut self, before: EntryId) -> anyhow::Result<()> {
         let failed = |error| self.directory.io_error("remove an old file", &error);
-        let through = self.snapshot.0;
+        let through = self.snapshot.index;
         self.progress.send_modify(|progress| progress.snapshot = through);
-        if before.0 > Index(0) {
+        if before.index > Index(0) {
             self.directory.remove(&snapshot::name(before)).map_err(failed)?;
         }
         while let Some(old) = self.closed_segments.pop_front_if(|old| old.last_index <= through) {
@@ -356,13 +352,13 @@ impl Writer {
     }
 }
 
-fn ballot(term: Term, vote: Option<NodeId>) -> pb::Record {
+fn encode_hard_state(term: Term, vote: Option<NodeId>) -> pb::Record {
     let voted_for = vote.map(|vote| vote.0);
-    let ballot = pb::Ballot { term: term.0, voted_for };
-    pb::Record { record: Some(pb::record::Record::Ballot(ballot)) }
+    let hard_state = pb::HardState { term: term.0, voted_for };
+    pb::Record { record: Some(pb::record::Record::HardState(hard_state)) }
 }
 
-fn snapshot_name((index, term): (Index, Term)) -> pb::Record {
+fn snapshot_name(EntryId { index, term }: EntryId) -> pb::Record {
     let name = pb::SnapshotName { last_index: index.0, last_term: term.0 };
     pb::Record { record: Some(pb::record::Record::Snapshot(name)) }
 }

@@ -10,9 +10,9 @@ use chassis::telemetry::{decode_trace, encode_trace};
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
 use raft_protocol::store::{
-    self, Action, Command, Condition, Key, LeaseId, Ordinal, SessionId, Value,
+    self, Action, Command, Condition, Key, LeaseId, SessionId, SessionSequence, Value,
 };
-use raft_protocol::{Configuration, Entry, Index, Member, Payload, Standing, Term, Time};
+use raft_protocol::{Configuration, Entry, Index, Member, MemberRole, Payload, Term, Time};
 
 pub(crate) const ENTRIES_LIMIT: usize = 100_000;
 const MEMBERS_LIMIT: usize = 1_000;
@@ -81,7 +81,7 @@ pub(crate) fn value(bytes: &[u8]) -> Parsed<Value> {
 pub(crate) fn encode_entry(entry: &Entry) -> pb::Entry {
     use pb::entry::Payload as Wire;
     let payload = match &entry.payload {
-        Payload::Nothing => None,
+        Payload::Noop => None,
         Payload::Command(command) => Some(Wire::Command(encode_command(command))),
         Payload::Configuration(members) => Some(Wire::Configuration(encode_configuration(members))),
     };
@@ -107,7 +107,7 @@ pub(crate) fn encode_for_disk(entries: &[Arc<Entry>]) -> Vec<pb::Entry> {
 pub(crate) fn decode_entry(entry: pb::Entry) -> Parsed<Entry> {
     use pb::entry::Payload as Wire;
     let payload = match entry.payload {
-        None => Payload::Nothing,
+        None => Payload::Noop,
         Some(Wire::Command(command)) => Payload::Command(decode_command(command)?),
         Some(Wire::Configuration(members)) => {
             Payload::Configuration(Arc::new(decode_configuration(members)?))
@@ -167,16 +167,17 @@ pub(crate) fn encode_command(command: &Command) -> pb::Command {
         Action::Grant(ttl) => Wire::GrantMs(millis(*ttl)),
         Action::KeepAlive(lease) => Wire::KeepAlive(lease.0),
         Action::Revoke(lease) => Wire::Revoke(lease.0),
-        Action::OpenSession => Wire::OpenSession(pb::Nothing {}),
+        Action::OpenSession => Wire::OpenSession(pb::Empty {}),
         Action::CloseSession(session) => Wire::CloseSession(session.0),
     };
-    let (ordinal, trace) = (command.ordinal.map(encode_ordinal), encode_trace(command.trace));
-    pb::Command { ordinal, action: Some(action), trace }
+    let (session_sequence, trace) =
+        (command.session_sequence.map(encode_session_sequence), encode_trace(command.trace));
+    pb::Command { session_sequence, action: Some(action), trace }
 }
 
 pub(crate) fn decode_command(command: pb::Command) -> Parsed<Command> {
     use pb::command::Action as Wire;
-    let ordinal = command.ordinal.map(decode_ordinal).transpose()?;
+    let session_sequence = command.session_sequence.map(decode_session_sequence).transpose()?;
     let action = match command.action.ok_or_else(|| wrong("action", "missing"))? {
         Wire::Put(put) => Action::Put {
             key: key(&put.key)?,
@@ -191,29 +192,31 @@ pub(crate) fn decode_command(command: pb::Command) -> Parsed<Command> {
         Wire::GrantMs(ttl) => Action::Grant(milliseconds("grant_ms", ttl)?),
         Wire::KeepAlive(lease) => Action::KeepAlive(lease_id(lease)?),
         Wire::Revoke(lease) => Action::Revoke(lease_id(lease)?),
-        Wire::OpenSession(pb::Nothing {}) => Action::OpenSession,
+        Wire::OpenSession(pb::Empty {}) => Action::OpenSession,
         Wire::CloseSession(session) => Action::CloseSession(session_id(session)?),
     };
     store::check(&action).map_err(|(field, reason)| wrong(field, reason))?;
-    Ok(Command { ordinal, action, trace: decode_trace(&command.trace)? })
+    Ok(Command { session_sequence, action, trace: decode_trace(&command.trace)? })
 }
 
-pub(crate) fn encode_ordinal(ordinal: Ordinal) -> pb::Ordinal {
-    pb::Ordinal {
-        session: ordinal.session.0,
-        sequence: ordinal.sequence,
-        acknowledged: ordinal.acknowledged,
+pub(crate) fn encode_session_sequence(session_sequence: SessionSequence) -> pb::SessionSequence {
+    pb::SessionSequence {
+        session: session_sequence.session.0,
+        sequence: session_sequence.sequence,
+        acknowledged: session_sequence.acknowledged,
     }
 }
 
-pub(crate) fn decode_ordinal(ordinal: pb::Ordinal) -> Parsed<Ordinal> {
-    if ordinal.sequence == 0 {
+pub(crate) fn decode_session_sequence(
+    session_sequence: pb::SessionSequence,
+) -> Parsed<SessionSequence> {
+    if session_sequence.sequence == 0 {
         return Err(wrong("sequence", "0; the first command of a session is 1"));
     }
-    Ok(Ordinal {
-        session: session_id(ordinal.session)?,
-        sequence: bounded("sequence", ordinal.sequence)?,
-        acknowledged: bounded("acknowledged", ordinal.acknowledged)?,
+    Ok(SessionSequence {
+        session: session_id(session_sequence.session)?,
+        sequence: bounded("sequence", session_sequence.sequence)?,
+        acknowledged: bounded("acknowledged", session_sequence.acknowledged)?,
     })
 }
 
@@ -221,7 +224,7 @@ pub(crate) fn encode_condition(condition: &Condition) -> Option<pb::Condition> {
     use pb::condition::Condition as Wire;
     let condition = match condition {
         Condition::Always => return None,
-        Condition::Absent => Wire::Absent(pb::Nothing {}),
+        Condition::Absent => Wire::Absent(pb::Empty {}),
         Condition::Version(version) => Wire::Version(version.0),
         Condition::Value(value) => Wire::Value(share_bytes(value)),
     };
@@ -234,7 +237,7 @@ pub(crate) fn decode_condition(condition: Option<pb::Condition>) -> Parsed<Condi
     let within = |wrong: FieldError| wrong.within("condition");
     match condition.and_then(|condition| condition.condition) {
         None => Ok(Condition::Always),
-        Some(Wire::Absent(pb::Nothing {})) => Ok(Condition::Absent),
+        Some(Wire::Absent(pb::Empty {})) => Ok(Condition::Absent),
         Some(Wire::Version(version)) => {
             index("version", version).map(Condition::Version).map_err(within)
         }
@@ -268,24 +271,24 @@ pub(crate) fn decode_configuration(configuration: pb::Configuration) -> Parsed<C
 }
 
 pub(crate) fn encode_member(id: NodeId, member: &Member) -> pb::Member {
-    let standing = match member.standing {
-        Standing::Voter => pb::member::Standing::Voter,
-        Standing::Joining => pb::member::Standing::Joining,
-        Standing::Learner => pb::member::Standing::Learner,
+    let role = match member.role {
+        MemberRole::Voter => pb::member::MemberRole::Voter,
+        MemberRole::Joining => pb::member::MemberRole::Joining,
+        MemberRole::Learner => pb::member::MemberRole::Learner,
     };
-    pb::Member { id: id.0, address: member.address.to_string(), standing: standing.into() }
+    pb::Member { id: id.0, address: member.address.to_string(), role: role.into() }
 }
 
 pub(crate) fn decode_member(member: pb::Member) -> Parsed<(NodeId, Member)> {
-    let standing = match pb::member::Standing::try_from(member.standing) {
-        Ok(pb::member::Standing::Voter) => Standing::Voter,
-        Ok(pb::member::Standing::Joining) => Standing::Joining,
-        Ok(pb::member::Standing::Learner) => Standing::Learner,
-        Ok(pb::member::Standing::Unspecified) | Err(_) => {
-            return Err(wrong("standing", format!("{} is none", member.standing)));
+    let role = match pb::member::MemberRole::try_from(member.role) {
+        Ok(pb::member::MemberRole::Voter) => MemberRole::Voter,
+        Ok(pb::member::MemberRole::Joining) => MemberRole::Joining,
+        Ok(pb::member::MemberRole::Learner) => MemberRole::Learner,
+        Ok(pb::member::MemberRole::Unspecified) | Err(_) => {
+            return Err(wrong("role", format!("{} is none", member.role)));
         }
     };
-    Ok((NodeId(member.id), Member { address: address(&member.address)?, standing }))
+    Ok((NodeId(member.id), Member { address: address(&member.address)?, role }))
 }
 
 pub(crate) fn address(text: &str) -> Parsed<Arc<str>> {

@@ -1,56 +1,57 @@
-//! Refusals: why a request was not executed.
+//! The errors of forwarded requests.
 
 use chassis::server::status::{Parsed, wrong};
-use pb::refusal::Reason;
+use pb::error::Reason;
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
-use raft_protocol::Refusal;
+use raft_protocol::Error;
 
-pub(crate) fn encode_refusal(refusal: &Refusal) -> pb::Refusal {
-    let of = |reason: Reason| pb::Refusal { reason: reason.into(), ..<_>::default() };
-    let about = |reason, member: NodeId| pb::Refusal { member: Some(member.0), ..of(reason) };
-    match refusal {
-        Refusal::NotLeader(leader) => {
-            pb::Refusal { member: leader.map(|leader| leader.0), ..of(Reason::NotLeader) }
+pub(crate) fn encode_error(error: &Error) -> pb::Error {
+    let with_reason = |reason: Reason| pb::Error { reason: reason.into(), ..<_>::default() };
+    let with_member =
+        |reason, member: NodeId| pb::Error { member: Some(member.0), ..with_reason(reason) };
+    match error {
+        Error::NotLeader(leader) => {
+            pb::Error { member: leader.map(|leader| leader.0), ..with_reason(Reason::NotLeader) }
         }
-        Refusal::Busy => of(Reason::Busy),
-        Refusal::Full => of(Reason::Full),
-        Refusal::HandingOver => of(Reason::HandingOver),
-        Refusal::Overwritten => of(Reason::Overwritten),
-        Refusal::Unknown => of(Reason::Unknown),
-        Refusal::ChangePending => of(Reason::ChangePending),
-        Refusal::NoMember(member) => about(Reason::NoMember, *member),
-        Refusal::AlreadyVoter(member) => about(Reason::AlreadyVoter, *member),
-        Refusal::Behind(member, count) => {
-            pb::Refusal { count: *count, ..about(Reason::Behind, *member) }
+        Error::Busy => with_reason(Reason::Busy),
+        Error::Full => with_reason(Reason::Full),
+        Error::TransferInProgress => with_reason(Reason::TransferInProgress),
+        Error::Overwritten => with_reason(Reason::Overwritten),
+        Error::Unknown => with_reason(Reason::Unknown),
+        Error::ChangePending => with_reason(Reason::ChangePending),
+        Error::NoMember(member) => with_member(Reason::NoMember, *member),
+        Error::AlreadyVoter(member) => with_member(Reason::AlreadyVoter, *member),
+        Error::Behind(member, count) => {
+            pb::Error { count: *count, ..with_member(Reason::Behind, *member) }
         }
-        Refusal::LastVoter => of(Reason::LastVoter),
-        Refusal::NoHeir => of(Reason::NoHeir),
-        Refusal::TooManyMembers => of(Reason::TooManyMembers),
-        Refusal::Invalid(..) => of(Reason::Invalid),
+        Error::LastVoter => with_reason(Reason::LastVoter),
+        Error::NoTransferTarget => with_reason(Reason::NoTransferTarget),
+        Error::TooManyMembers => with_reason(Reason::TooManyMembers),
+        Error::Invalid(..) => with_reason(Reason::Invalid),
     }
 }
 
-pub(crate) fn decode_refusal(refusal: &pb::Refusal) -> Parsed<Refusal> {
-    let member = || refusal.member.map(NodeId).ok_or_else(|| wrong("member", "missing"));
-    Ok(match Reason::try_from(refusal.reason) {
-        Ok(Reason::NotLeader) => Refusal::NotLeader(refusal.member.map(NodeId)),
-        Ok(Reason::Busy) => Refusal::Busy,
-        Ok(Reason::Full) => Refusal::Full,
-        Ok(Reason::HandingOver) => Refusal::HandingOver,
-        Ok(Reason::Overwritten) => Refusal::Overwritten,
-        Ok(Reason::Unknown) => Refusal::Unknown,
-        Ok(Reason::ChangePending) => Refusal::ChangePending,
-        Ok(Reason::NoMember) => Refusal::NoMember(member()?),
-        Ok(Reason::AlreadyVoter) => Refusal::AlreadyVoter(member()?),
-        Ok(Reason::Behind) => Refusal::Behind(member()?, refusal.count),
-        Ok(Reason::LastVoter) => Refusal::LastVoter,
-        Ok(Reason::NoHeir) => Refusal::NoHeir,
-        Ok(Reason::TooManyMembers) => Refusal::TooManyMembers,
+pub(crate) fn decode_error(error: &pb::Error) -> Parsed<Error> {
+    let member = || error.member.map(NodeId).ok_or_else(|| wrong("member", "missing"));
+    Ok(match Reason::try_from(error.reason) {
+        Ok(Reason::NotLeader) => Error::NotLeader(error.member.map(NodeId)),
+        Ok(Reason::Busy) => Error::Busy,
+        Ok(Reason::Full) => Error::Full,
+        Ok(Reason::TransferInProgress) => Error::TransferInProgress,
+        Ok(Reason::Overwritten) => Error::Overwritten,
+        Ok(Reason::Unknown) => Error::Unknown,
+        Ok(Reason::ChangePending) => Error::ChangePending,
+        Ok(Reason::NoMember) => Error::NoMember(member()?),
+        Ok(Reason::AlreadyVoter) => Error::AlreadyVoter(member()?),
+        Ok(Reason::Behind) => Error::Behind(member()?, error.count),
+        Ok(Reason::LastVoter) => Error::LastVoter,
+        Ok(Reason::NoTransferTarget) => Error::NoTransferTarget,
+        Ok(Reason::TooManyMembers) => Error::TooManyMembers,
         // Each node checks the requests of its own clients, so this is a difference in versions.
-        Ok(Reason::Invalid) => Refusal::Invalid("command", "contradicts the limits of the leader"),
+        Ok(Reason::Invalid) => Error::Invalid("command", "contradicts the limits of the leader"),
         Ok(Reason::Unspecified) | Err(_) => {
-            return Err(wrong("reason", format!("{} is none", refusal.reason)));
+            return Err(wrong("reason", format!("{} is none", error.reason)));
         }
     })
 }

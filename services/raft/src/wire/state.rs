@@ -1,11 +1,12 @@
-//! The content and the answers of a store: items, events, answers, and the pieces of a snapshot.
+//! The content and the responses of a store: items, events, responses, and the chunks of a
+//! snapshot.
 
 use std::sync::Arc;
 
 use chassis::server::status::{Parsed, wrong};
 use proto::ensemble::raft::v1 as pb;
-use raft_protocol::Piece;
-use raft_protocol::store::{ANSWERS_LIMIT, Answer, Event, Item, Key, Part, Session};
+use raft_protocol::SnapshotChunk;
+use raft_protocol::store::{Event, Item, Key, RESPONSES_LIMIT, Session, StoreChunk, StoreResponse};
 
 use super::entry::{
     decode_configuration, encode_configuration, index, key, lease_id, millis, milliseconds,
@@ -64,79 +65,80 @@ pub(crate) fn decode_event(event: pb::Event) -> Parsed<Event> {
     Ok(Event { version, key, item, expired: event.expired })
 }
 
-pub(crate) fn encode_answer(answer: &Answer) -> pb::Answer {
-    use pb::answer::Answer as Wire;
+pub(crate) fn encode_response(response: &StoreResponse) -> pb::StoreResponse {
+    use pb::store_response::Response as Wire;
     let written = |version: &raft_protocol::Index, previous: &Option<raft_protocol::Index>| {
-        pb::Written { version: version.0, previous: previous.map(|previous| previous.0) }
+        pb::WriteResult { version: version.0, previous: previous.map(|previous| previous.0) }
     };
-    let answer = match answer {
-        Answer::Put { version, previous } => Wire::Put(written(version, previous)),
-        Answer::Deleted { version, previous } => Wire::Deleted(written(version, previous)),
-        Answer::Unmet(item) => {
-            Wire::Unmet(pb::Unmet { item: item.as_ref().map(encode_item_without_key) })
-        }
-        Answer::Granted(lease, ttl) => {
+    let response = match response {
+        StoreResponse::Put { version, previous } => Wire::Put(written(version, previous)),
+        StoreResponse::Deleted { version, previous } => Wire::Deleted(written(version, previous)),
+        StoreResponse::ConditionFailed(item) => Wire::ConditionFailed(pb::ConditionFailed {
+            item: item.as_ref().map(encode_item_without_key),
+        }),
+        StoreResponse::Granted(lease, ttl) => {
             Wire::Granted(pb::LeaseTime { lease: lease.0, ttl_ms: millis(*ttl) })
         }
-        Answer::KeptAlive(lease, ttl) => {
+        StoreResponse::KeptAlive(lease, ttl) => {
             Wire::KeptAlive(pb::LeaseTime { lease: lease.0, ttl_ms: millis(*ttl) })
         }
-        Answer::Revoked(keys) => Wire::Revoked(*keys),
-        Answer::Opened(session) => Wire::Opened(session.0),
-        Answer::Closed => Wire::Closed(pb::Nothing {}),
-        Answer::NoLease(lease) => Wire::NoLease(lease.0),
-        Answer::NoSession(session) => Wire::NoSession(session.0),
-        Answer::Forgotten => Wire::Forgotten(pb::Nothing {}),
-        Answer::Item(_) | Answer::Items(..) | Answer::Lease { .. } => {
-            unreachable!("a command is never answered with what a query is")
+        StoreResponse::Revoked(keys) => Wire::Revoked(*keys),
+        StoreResponse::Opened(session) => Wire::Opened(session.0),
+        StoreResponse::Closed => Wire::Closed(pb::Empty {}),
+        StoreResponse::NoLease(lease) => Wire::NoLease(lease.0),
+        StoreResponse::NoSession(session) => Wire::NoSession(session.0),
+        StoreResponse::ResponseDiscarded => Wire::Discarded(pb::Empty {}),
+        StoreResponse::Item(_) | StoreResponse::Items(..) | StoreResponse::Lease { .. } => {
+            unreachable!("only queries have these responses")
         }
     };
-    pb::Answer { answer: Some(answer) }
+    pb::StoreResponse { response: Some(response) }
 }
 
-pub(crate) fn decode_answer(answer: pb::Answer) -> Parsed<Answer> {
-    use pb::answer::Answer as Wire;
-    let previous = |written: &pb::Written| {
+pub(crate) fn decode_response(response: pb::StoreResponse) -> Parsed<StoreResponse> {
+    use pb::store_response::Response as Wire;
+    let previous = |written: &pb::WriteResult| {
         written.previous.map(|previous| index("previous", previous)).transpose()
     };
-    Ok(match answer.answer.ok_or_else(|| wrong("answer", "missing"))? {
-        Wire::Put(written) => Answer::Put {
+    Ok(match response.response.ok_or_else(|| wrong("response", "missing"))? {
+        Wire::Put(written) => StoreResponse::Put {
             version: index("version", written.version)?,
             previous: previous(&written)?,
         },
-        Wire::Deleted(written) => Answer::Deleted {
+        Wire::Deleted(written) => StoreResponse::Deleted {
             version: index("version", written.version)?,
             previous: previous(&written)?,
         },
-        Wire::Unmet(unmet) => {
-            Answer::Unmet(unmet.item.as_ref().map(decode_item_without_key).transpose()?)
-        }
-        Wire::Granted(granted) => {
-            Answer::Granted(lease_id(granted.lease)?, milliseconds("ttl_ms", granted.ttl_ms)?)
-        }
+        Wire::ConditionFailed(condition_failed) => StoreResponse::ConditionFailed(
+            condition_failed.item.as_ref().map(decode_item_without_key).transpose()?,
+        ),
+        Wire::Granted(granted) => StoreResponse::Granted(
+            lease_id(granted.lease)?,
+            milliseconds("ttl_ms", granted.ttl_ms)?,
+        ),
         Wire::KeptAlive(kept) => {
-            Answer::KeptAlive(lease_id(kept.lease)?, milliseconds("ttl_ms", kept.ttl_ms)?)
+            StoreResponse::KeptAlive(lease_id(kept.lease)?, milliseconds("ttl_ms", kept.ttl_ms)?)
         }
-        Wire::Revoked(keys) => Answer::Revoked(keys),
-        Wire::Opened(session) => Answer::Opened(session_id(session)?),
-        Wire::Closed(pb::Nothing {}) => Answer::Closed,
-        Wire::NoLease(lease) => Answer::NoLease(lease_id(lease)?),
-        Wire::NoSession(session) => Answer::NoSession(session_id(session)?),
-        Wire::Forgotten(pb::Nothing {}) => Answer::Forgotten,
+        Wire::Revoked(keys) => StoreResponse::Revoked(keys),
+        Wire::Opened(session) => StoreResponse::Opened(session_id(session)?),
+        Wire::Closed(pb::Empty {}) => StoreResponse::Closed,
+        Wire::NoLease(lease) => StoreResponse::NoLease(lease_id(lease)?),
+        Wire::NoSession(session) => StoreResponse::NoSession(session_id(session)?),
+        Wire::Discarded(pb::Empty {}) => StoreResponse::ResponseDiscarded,
     })
 }
 
-pub(crate) fn encode_piece(piece: &Piece) -> pb::SnapshotPiece {
-    use pb::snapshot_piece::Piece as Wire;
-    let piece = match piece {
-        Piece::Configuration(members) => Wire::Configuration(encode_configuration(members)),
-        Piece::Store(Part::Head { time, earliest }) => {
+pub(crate) fn encode_chunk(chunk: &SnapshotChunk) -> pb::SnapshotChunk {
+    use pb::snapshot_chunk::Chunk as Wire;
+    let chunk = match chunk {
+        SnapshotChunk::Configuration(members) => Wire::Configuration(encode_configuration(members)),
+        SnapshotChunk::Store(StoreChunk::Head { time, earliest }) => {
             Wire::Head(pb::SnapshotHead { time_ms: time.0, earliest: earliest.0 })
         }
-        Piece::Store(Part::Items(items)) => Wire::Items(pb::Items {
+        SnapshotChunk::Store(StoreChunk::Items(items)) => Wire::Items(pb::Items {
             items: items.iter().map(|(key, item)| encode_item(key, item)).collect(),
         }),
-        Piece::Store(Part::Leases(leases)) => Wire::Leases(pb::Leases {
+        SnapshotChunk::Store(StoreChunk::Leases(leases)) => Wire::Leases(pb::Leases {
             leases: (leases.iter())
                 .map(|(id, ttl, deadline)| pb::leases::Lease {
                     id: id.0,
@@ -145,69 +147,71 @@ pub(crate) fn encode_piece(piece: &Piece) -> pb::SnapshotPiece {
                 })
                 .collect(),
         }),
-        Piece::Store(Part::Sessions(sessions)) => {
+        SnapshotChunk::Store(StoreChunk::Sessions(sessions)) => {
             Wire::Sessions(pb::Sessions { sessions: sessions.iter().map(encode_session).collect() })
         }
-        Piece::Store(Part::History(events)) => Wire::History(pb::History {
+        SnapshotChunk::Store(StoreChunk::History(events)) => Wire::History(pb::History {
             events: events.iter().map(|event| encode_event(event)).collect(),
         }),
     };
-    pb::SnapshotPiece { piece: Some(piece) }
+    pb::SnapshotChunk { chunk: Some(chunk) }
 }
 
-pub(crate) fn decode_piece(piece: pb::SnapshotPiece) -> Parsed<Piece> {
-    use pb::snapshot_piece::Piece as Wire;
-    Ok(Piece::Store(match piece.piece.ok_or_else(|| wrong("piece", "missing"))? {
+pub(crate) fn decode_chunk(chunk: pb::SnapshotChunk) -> Parsed<SnapshotChunk> {
+    use pb::snapshot_chunk::Chunk as Wire;
+    Ok(SnapshotChunk::Store(match chunk.chunk.ok_or_else(|| wrong("chunk", "missing"))? {
         Wire::Configuration(members) => {
-            return Ok(Piece::Configuration(Arc::new(decode_configuration(members)?)));
+            return Ok(SnapshotChunk::Configuration(Arc::new(decode_configuration(members)?)));
         }
-        Wire::Head(head) => Part::Head {
+        Wire::Head(head) => StoreChunk::Head {
             time: time("time_ms", head.time_ms)?,
             earliest: index("earliest", head.earliest)?,
         },
         Wire::Items(items) => {
-            Part::Items(items.items.iter().map(decode_item).collect::<Parsed<_>>()?)
+            StoreChunk::Items(items.items.iter().map(decode_item).collect::<Parsed<_>>()?)
         }
         Wire::Leases(leases) => {
             let lease = |lease: pb::leases::Lease| {
                 let ttl = milliseconds("ttl_ms", lease.ttl_ms)?;
                 Ok((lease_id(lease.id)?, ttl, time("deadline_ms", lease.deadline_ms)?))
             };
-            Part::Leases(leases.leases.into_iter().map(lease).collect::<Parsed<_>>()?)
+            StoreChunk::Leases(leases.leases.into_iter().map(lease).collect::<Parsed<_>>()?)
         }
         Wire::Sessions(sessions) => {
             let sessions = sessions.sessions.into_iter().map(decode_session);
-            Part::Sessions(sessions.collect::<Parsed<_>>()?)
+            StoreChunk::Sessions(sessions.collect::<Parsed<_>>()?)
         }
         Wire::History(history) => {
             let events = history.events.into_iter().map(|event| decode_event(event).map(Arc::new));
-            Part::History(events.collect::<Parsed<_>>()?)
+            StoreChunk::History(events.collect::<Parsed<_>>()?)
         }
     }))
 }
 
 fn encode_session(session: &Session) -> pb::sessions::Session {
-    let answers = session.answers.iter();
+    let responses = session.responses.iter();
     pb::sessions::Session {
         id: session.id.0,
         used_ms: session.used.0,
-        forgotten: session.forgotten,
-        answers: answers.map(|(&number, answer)| (number, encode_answer(answer))).collect(),
+        discarded: session.discarded,
+        responses: responses
+            .map(|(&number, response)| (number, encode_response(response)))
+            .collect(),
     }
 }
 
 fn decode_session(session: pb::sessions::Session) -> Parsed<Session> {
-    let count = session.answers.len();
-    if count > ANSWERS_LIMIT {
-        return Err(wrong("answers", format!("{count} items; at most {ANSWERS_LIMIT}")));
+    let count = session.responses.len();
+    if count > RESPONSES_LIMIT {
+        return Err(wrong("responses", format!("{count} items; at most {RESPONSES_LIMIT}")));
     }
-    let answers = session.answers.into_iter();
+    let responses = session.responses.into_iter();
     Ok(Session {
         id: session_id(session.id)?,
         used: time("used_ms", session.used_ms)?,
-        forgotten: session.forgotten,
-        answers: answers
-            .map(|(number, answer)| Ok((number, decode_answer(answer)?)))
+        discarded: session.discarded,
+        responses: responses
+            .map(|(number, response)| Ok((number, decode_response(response)?)))
             .collect::<Parsed<_>>()?,
     })
 }

@@ -8,15 +8,16 @@ use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use protocol::{NodeId, RequestId, Trace};
 use raft_protocol::store::{
-    self, Action, Answer, Command, Condition, Event, Item, LeaseId, Ordinal, Part, Session,
-    SessionId,
+    self, Action, Command, Condition, Event, Item, LeaseId, Session, SessionId, SessionSequence,
+    StoreChunk, StoreResponse,
 };
 use raft_protocol::{
-    Change, Configuration, Entry, Index, Member, Message, Mismatch, Payload, Piece, Refusal,
-    Standing, Term, Time,
+    AppendEntries, AppendEntriesResponse, ConfChange, Configuration, Entry, EntryId, Error, Index,
+    InstallSnapshot, InstallSnapshotResponse, Member, MemberRole, Message, Mismatch, Payload,
+    RequestVote, RequestVoteResponse, SnapshotChunk, Term, Time,
 };
 
-use super::entry::{decode_configuration, decode_ordinal};
+use super::entry::{decode_configuration, decode_session_sequence};
 use super::*;
 
 const PEER: NodeId = NodeId(2);
@@ -28,7 +29,7 @@ fn assert_round_trip(message: &Message) {
 }
 
 fn command(action: Action) -> Command {
-    Command { ordinal: None, action, trace: Trace::default() }
+    Command { session_sequence: None, action, trace: Trace::default() }
 }
 
 fn put(key: &[u8], value: &[u8], condition: Condition) -> Action {
@@ -40,9 +41,9 @@ fn entry(index: u64, payload: Payload) -> Arc<Entry> {
 }
 
 fn members() -> Arc<Configuration> {
-    let member = |standing| Member { address: "raft-1:50071".into(), standing };
-    let standings = [Standing::Voter, Standing::Joining, Standing::Learner];
-    let members = (1..).map(NodeId).zip(standings.map(member)).collect();
+    let member = |role| Member { address: "raft-1:50071".into(), role };
+    let roles = [MemberRole::Voter, MemberRole::Joining, MemberRole::Learner];
+    let members = (1..).map(NodeId).zip(roles.map(member)).collect();
     Arc::new(Configuration { members })
 }
 
@@ -68,49 +69,49 @@ fn item(lease: Option<LeaseId>) -> Item {
     Item { value: b"value"[..].into(), version: Index(8), created: Index(5), lease }
 }
 
-fn every_answer() -> Vec<Answer> {
+fn every_response() -> Vec<StoreResponse> {
     let (version, ttl) = (Index(7), Duration::from_secs(60));
     vec![
-        Answer::Put { version, previous: None },
-        Answer::Put { version, previous: Some(Index(6)) },
-        Answer::Deleted { version, previous: None },
-        Answer::Deleted { version, previous: Some(Index(6)) },
-        Answer::Unmet(None),
-        Answer::Unmet(Some(item(Some(LeaseId(1))))),
-        Answer::Granted(LeaseId(1), ttl),
-        Answer::KeptAlive(LeaseId(1), ttl),
-        Answer::Revoked(3),
-        Answer::Opened(SessionId(1)),
-        Answer::Closed,
-        Answer::NoLease(LeaseId(5)),
-        Answer::NoSession(SessionId(5)),
-        Answer::Forgotten,
+        StoreResponse::Put { version, previous: None },
+        StoreResponse::Put { version, previous: Some(Index(6)) },
+        StoreResponse::Deleted { version, previous: None },
+        StoreResponse::Deleted { version, previous: Some(Index(6)) },
+        StoreResponse::ConditionFailed(None),
+        StoreResponse::ConditionFailed(Some(item(Some(LeaseId(1))))),
+        StoreResponse::Granted(LeaseId(1), ttl),
+        StoreResponse::KeptAlive(LeaseId(1), ttl),
+        StoreResponse::Revoked(3),
+        StoreResponse::Opened(SessionId(1)),
+        StoreResponse::Closed,
+        StoreResponse::NoLease(LeaseId(5)),
+        StoreResponse::NoSession(SessionId(5)),
+        StoreResponse::ResponseDiscarded,
     ]
 }
 
-fn every_refusal() -> Vec<Refusal> {
+fn every_error() -> Vec<Error> {
     vec![
-        Refusal::NotLeader(None),
-        Refusal::NotLeader(Some(NodeId(3))),
-        Refusal::Busy,
-        Refusal::Full,
-        Refusal::HandingOver,
-        Refusal::Overwritten,
-        Refusal::Unknown,
-        Refusal::ChangePending,
-        Refusal::NoMember(NodeId(9)),
-        Refusal::AlreadyVoter(NodeId(9)),
-        Refusal::Behind(NodeId(9), 1_000),
-        Refusal::LastVoter,
-        Refusal::NoHeir,
-        Refusal::TooManyMembers,
-        Refusal::Invalid("command", "contradicts the limits of the leader"),
+        Error::NotLeader(None),
+        Error::NotLeader(Some(NodeId(3))),
+        Error::Busy,
+        Error::Full,
+        Error::TransferInProgress,
+        Error::Overwritten,
+        Error::Unknown,
+        Error::ChangePending,
+        Error::NoMember(NodeId(9)),
+        Error::AlreadyVoter(NodeId(9)),
+        Error::Behind(NodeId(9), 1_000),
+        Error::LastVoter,
+        Error::NoTransferTarget,
+        Error::TooManyMembers,
+        Error::Invalid("command", "contradicts the limits of the leader"),
     ]
 }
 
-fn every_piece() -> Vec<Piece> {
-    let answers: BTreeMap<_, _> = (1..).zip(every_answer()).collect();
-    let session = Session { id: SessionId(1), used: Time(2), forgotten: 3, answers };
+fn every_chunk() -> Vec<SnapshotChunk> {
+    let responses: BTreeMap<_, _> = (1..).zip(every_response()).collect();
+    let session = Session { id: SessionId(1), used: Time(2), discarded: 3, responses };
     let event = |item: Option<Item>, expired| {
         Arc::new(Event { version: Index(8), key: b"k"[..].into(), item, expired })
     };
@@ -118,67 +119,102 @@ fn every_piece() -> Vec<Piece> {
     let leases = vec![(LeaseId(1), Duration::from_secs(1), Time(1_007))];
     let items = vec![(b"a"[..].into(), item(None)), (b"b"[..].into(), item(Some(LeaseId(1))))];
     vec![
-        Piece::Configuration(members()),
-        Piece::Store(Part::Head { time: Time(9), earliest: Index(4) }),
-        Piece::Store(Part::Items(items)),
-        Piece::Store(Part::Leases(leases)),
-        Piece::Store(Part::Sessions(vec![session])),
-        Piece::Store(Part::History(events)),
+        SnapshotChunk::Configuration(members()),
+        SnapshotChunk::Store(StoreChunk::Head { time: Time(9), earliest: Index(4) }),
+        SnapshotChunk::Store(StoreChunk::Items(items)),
+        SnapshotChunk::Store(StoreChunk::Leases(leases)),
+        SnapshotChunk::Store(StoreChunk::Sessions(vec![session])),
+        SnapshotChunk::Store(StoreChunk::History(events)),
     ]
 }
 
 #[test]
 fn messages_survive_a_round_trip() {
     let (term, index, request_id) = (Term(5), Index(4), RequestId(u64::MAX));
-    for (pre, transfer) in [(false, false), (true, false), (false, true)] {
-        assert_round_trip(&Message::RequestVote { term, last: (index, Term(3)), pre, transfer });
-        assert_round_trip(&Message::Vote { term, granted: transfer, pre });
+    for (pre_vote, transfer) in [(false, false), (true, false), (false, true)] {
+        assert_round_trip(&Message::RequestVote(RequestVote {
+            term,
+            last_log: EntryId { index, term: Term(3) },
+            pre_vote,
+            transfer,
+        }));
+        assert_round_trip(&Message::RequestVoteResponse(RequestVoteResponse {
+            term,
+            vote_granted: transfer,
+            pre_vote,
+        }));
     }
     let (round, commit) = (u64::MAX, Index(2));
-    let ordinal = Some(Ordinal { session: SessionId(1), sequence: 2, acknowledged: 1 });
-    let commands = every_action().into_iter().map(|action| Command { ordinal, ..command(action) });
-    let payloads = [Payload::Nothing, Payload::Configuration(members())];
+    let session_sequence =
+        Some(SessionSequence { session: SessionId(1), sequence: 2, acknowledged: 1 });
+    let commands =
+        every_action().into_iter().map(|action| Command { session_sequence, ..command(action) });
+    let payloads = [Payload::Noop, Payload::Configuration(members())];
     let payloads = payloads.into_iter().chain(commands.map(Payload::Command));
     let entries: Vec<_> = (5..).zip(payloads).map(|(at, payload)| entry(at, payload)).collect();
     for entries in [vec![], entries] {
-        let previous = (index, Term(3));
-        assert_round_trip(&Message::AppendEntries { term, previous, entries, commit, round });
+        let previous = EntryId { index, term: Term(3) };
+        assert_round_trip(&Message::AppendEntries(AppendEntries {
+            term,
+            prev_log: previous,
+            entries,
+            leader_commit: commit,
+            round,
+        }));
     }
-    assert_round_trip(&Message::Appended { term, round, outcome: Ok(index) });
-    for of in [None, Some(Term(2))] {
-        let mismatch = Mismatch { previous: index, term: of, first: Index(1) };
-        assert_round_trip(&Message::Appended { term, round, outcome: Err(mismatch) });
+    assert_round_trip(&Message::AppendEntriesResponse(AppendEntriesResponse {
+        term,
+        round,
+        outcome: Ok(index),
+    }));
+    for conflict_term in [None, Some(Term(2))] {
+        let mismatch = Mismatch { prev_log_index: index, conflict_term, conflict_index: Index(1) };
+        assert_round_trip(&Message::AppendEntriesResponse(AppendEntriesResponse {
+            term,
+            round,
+            outcome: Err(mismatch),
+        }));
     }
-    for (number, piece) in (0..).zip(every_piece()) {
-        let last = (index, Term(3));
+    for (number, chunk) in (0..).zip(every_chunk()) {
+        let last = EntryId { index, term: Term(3) };
         let done = number == 5;
-        assert_round_trip(&Message::InstallSnapshot { term, last, number, piece, done });
+        assert_round_trip(&Message::InstallSnapshot(InstallSnapshot {
+            term,
+            last_included: last,
+            chunk_index: number,
+            chunk,
+            done,
+        }));
     }
-    assert_round_trip(&Message::Installing { term, last: index, wanted: 6 });
+    assert_round_trip(&Message::InstallSnapshotResponse(InstallSnapshotResponse {
+        term,
+        last_included_index: index,
+        next_chunk: 6,
+    }));
     assert_round_trip(&Message::TimeoutNow { term });
     for action in every_action() {
         assert_round_trip(&Message::Propose(term, request_id, command(action)));
     }
-    for answer in every_answer() {
-        assert_round_trip(&Message::Proposed(request_id, Ok(answer)));
+    for response in every_response() {
+        assert_round_trip(&Message::ProposeResponse(request_id, Ok(response)));
     }
-    for refusal in every_refusal() {
-        assert_round_trip(&Message::Proposed(request_id, Err(refusal.clone())));
-        assert_round_trip(&Message::Readable(request_id, Err(refusal.clone())));
-        assert_round_trip(&Message::Administered(request_id, Err(refusal)));
+    for error in every_error() {
+        assert_round_trip(&Message::ProposeResponse(request_id, Err(error.clone())));
+        assert_round_trip(&Message::ReadIndexResponse(request_id, Err(error.clone())));
+        assert_round_trip(&Message::ConfChangeResponse(request_id, Err(error)));
     }
     assert_round_trip(&Message::ReadIndex(request_id));
-    assert_round_trip(&Message::Readable(request_id, Ok(index)));
-    assert_round_trip(&Message::Administered(request_id, Ok(())));
+    assert_round_trip(&Message::ReadIndexResponse(request_id, Ok(index)));
+    assert_round_trip(&Message::ConfChangeResponse(request_id, Ok(())));
     for change in [
-        Change::Add(NodeId(4), "raft-4:50074".into(), Standing::Joining),
-        Change::Add(NodeId(4), "raft-4:50074".into(), Standing::Learner),
-        Change::Promote(NodeId(4)),
-        Change::Remove(NodeId(4)),
-        Change::Transfer(None),
-        Change::Transfer(Some(NodeId(4))),
+        ConfChange::Add(NodeId(4), "raft-4:50074".into(), MemberRole::Joining),
+        ConfChange::Add(NodeId(4), "raft-4:50074".into(), MemberRole::Learner),
+        ConfChange::Promote(NodeId(4)),
+        ConfChange::Remove(NodeId(4)),
+        ConfChange::Transfer(None),
+        ConfChange::Transfer(Some(NodeId(4))),
     ] {
-        assert_round_trip(&Message::Administer(request_id, change));
+        assert_round_trip(&Message::ConfChange(request_id, change));
     }
 }
 
@@ -191,39 +227,45 @@ fn field<T: std::fmt::Debug>(outcome: Parsed<T>) -> String {
 fn malformed_messages_are_rejected_by_field() {
     use pb::link_request::Message as Wire;
     use pb::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshot, RequestVoteRequest};
-    let (term, beyond) = (7, 1_u64 << 63);
+    let (term, too_large) = (7, 1_u64 << 63);
     let vote = RequestVoteRequest { term, candidate_id: PEER.0, ..<_>::default() };
-    let appended = AppendEntriesResponse { success: true, ..<_>::default() };
+    let response = AppendEntriesResponse { success: true, ..<_>::default() };
     let entry = pb::Entry { index: 5, term: 3, ..<_>::default() };
     let append = AppendEntriesRequest {
         term,
         leader_id: PEER.0,
-        previous_log_index: 4,
+        prev_log_index: 4,
         entries: vec![entry],
         ..<_>::default()
     };
-    let piece = Some(encode_piece(&Piece::Configuration(members())));
-    let install = InstallSnapshot { term, last_index: 1, piece, ..<_>::default() };
+    let chunk = Some(encode_chunk(&SnapshotChunk::Configuration(members())));
+    let install = InstallSnapshot { term, last_index: 1, chunk, ..<_>::default() };
     for (message, expected) in [
-        (Wire::RequestVote(RequestVoteRequest { term: beyond, ..vote }), "term"),
+        (Wire::RequestVote(RequestVoteRequest { term: too_large, ..vote }), "term"),
         (Wire::RequestVote(RequestVoteRequest { last_log_term: 8, ..vote }), "last_log_term"),
         (Wire::RequestVote(RequestVoteRequest { candidate_id: 3, ..vote }), "candidate_id"),
-        (Wire::Appended(AppendEntriesResponse { match_index: beyond, ..appended }), "match_index"),
+        (
+            Wire::AppendEntriesResponse(AppendEntriesResponse {
+                match_index: too_large,
+                ..response
+            }),
+            "match_index",
+        ),
         (Wire::AppendEntries(AppendEntriesRequest { leader_id: 3, ..append.clone() }), "leader_id"),
         (
-            Wire::AppendEntries(AppendEntriesRequest { previous_log_index: 5, ..append.clone() }),
+            Wire::AppendEntries(AppendEntriesRequest { prev_log_index: 5, ..append.clone() }),
             "entries[0].index",
         ),
         (
-            Wire::AppendEntries(AppendEntriesRequest { previous_log_term: 4, ..append.clone() }),
+            Wire::AppendEntries(AppendEntriesRequest { prev_log_term: 4, ..append.clone() }),
             "entries[0].term",
         ),
         (Wire::AppendEntries(AppendEntriesRequest { term: 2, ..append }), "term"),
         (Wire::InstallSnapshot(InstallSnapshot { last_index: 0, ..install.clone() }), "last_index"),
         (Wire::InstallSnapshot(InstallSnapshot { last_term: 8, ..install.clone() }), "last_term"),
-        (Wire::InstallSnapshot(InstallSnapshot { piece: None, ..install }), "piece"),
+        (Wire::InstallSnapshot(InstallSnapshot { chunk: None, ..install }), "chunk"),
         (Wire::Propose(<_>::default()), "command"),
-        (Wire::Administer(<_>::default()), "change"),
+        (Wire::ConfChange(<_>::default()), "change"),
     ] {
         assert_eq!(field(decode(pb::LinkRequest { message: Some(message) }, PEER)), expected);
     }
@@ -233,16 +275,16 @@ fn malformed_messages_are_rejected_by_field() {
 #[test]
 fn malformed_outcomes_are_rejected_by_field() {
     use pb::link_request::Message as Wire;
-    let refusal = |reason| Outcome::Refusal(pb::Refusal { reason, ..<_>::default() });
-    let behind = pb::refusal::Reason::Behind.into();
+    let error = |reason| Outcome::Error(pb::Error { reason, ..<_>::default() });
+    let behind = pb::error::Reason::Behind.into();
     for (wire, outcome, expected) in [
-        (Wire::Proposed as fn(_) -> _, None, "outcome"),
-        (Wire::Proposed, Some(refusal(0)), "reason"),
-        (Wire::Proposed, Some(refusal(behind)), "member"),
-        (Wire::Proposed, Some(Outcome::Index(1)), "outcome"),
-        (Wire::Proposed, Some(Outcome::Answer(<_>::default())), "answer"),
-        (Wire::Readable, Some(Outcome::Done(pb::Nothing {})), "outcome"),
-        (Wire::Administered, Some(Outcome::Index(1)), "outcome"),
+        (Wire::ProposeResponse as fn(_) -> _, None, "outcome"),
+        (Wire::ProposeResponse, Some(error(0)), "reason"),
+        (Wire::ProposeResponse, Some(error(behind)), "member"),
+        (Wire::ProposeResponse, Some(Outcome::Index(1)), "outcome"),
+        (Wire::ProposeResponse, Some(Outcome::Response(<_>::default())), "response"),
+        (Wire::ReadIndexResponse, Some(Outcome::Done(pb::Empty {})), "outcome"),
+        (Wire::ConfChangeResponse, Some(Outcome::Index(1)), "outcome"),
     ] {
         let message = Some(wire(pb::Outcome { request_id: 1, outcome }));
         assert_eq!(field(decode(pb::LinkRequest { message }, PEER)), expected);
@@ -263,19 +305,19 @@ fn malformed_entries_are_rejected_by_field() {
     ] {
         assert_eq!(field(decode_entries(entries)), expected);
     }
-    let ordinal = pb::Ordinal { session: 1, sequence: 0, acknowledged: 0 };
-    assert_eq!(field(decode_ordinal(ordinal)), "sequence");
+    let session_sequence = pb::SessionSequence { session: 1, sequence: 0, acknowledged: 0 };
+    assert_eq!(field(decode_session_sequence(session_sequence)), "sequence");
 }
 
 #[test]
 fn malformed_members_are_rejected_by_field() {
-    let member = |id, address: &str, standing| pb::Member { id, address: address.into(), standing };
+    let member = |id, address: &str, role| pb::Member { id, address: address.into(), role };
     for (members, expected) in [
         (vec![], "members"),
         (vec![member(1, "a:1", 1); 2_000], "members"),
         (vec![member(1, "", 1)], "members[0].address"),
         (vec![member(1, &"a".repeat(10_000), 1)], "members[0].address"),
-        (vec![member(1, "a:1", 0)], "members[0].standing"),
+        (vec![member(1, "a:1", 0)], "members[0].role"),
         (vec![member(2, "a:1", 1), member(2, "b:1", 1)], "members[1].id"),
     ] {
         assert_eq!(field(decode_configuration(pb::Configuration { members })), expected);
@@ -283,32 +325,33 @@ fn malformed_members_are_rejected_by_field() {
 }
 
 #[test]
-fn malformed_snapshot_pieces_are_rejected_by_field() {
-    use pb::snapshot_piece::Piece as Wire;
+fn malformed_snapshot_chunks_are_rejected_by_field() {
+    use pb::snapshot_chunk::Chunk as Wire;
     let item = pb::Item { key: "k".into(), version: 2, created: 3, ..<_>::default() };
     let event = pb::Event { version: 2, expired: true, item: Some(item.clone()), deleted: false };
-    let session = |answers: u64| {
-        let answers = (0..answers).map(|number| (number, pb::Answer::default())).collect();
-        let session = pb::sessions::Session { id: 1, answers, ..<_>::default() };
+    let session = |responses: u64| {
+        let responses =
+            (0..responses).map(|number| (number, pb::StoreResponse::default())).collect();
+        let session = pb::sessions::Session { id: 1, responses, ..<_>::default() };
         Some(Wire::Sessions(pb::Sessions { sessions: vec![session] }))
     };
     let history = |event| Some(Wire::History(pb::History { events: vec![event] }));
-    for (piece, expected) in [
-        (None, "piece"),
+    for (chunk, expected) in [
+        (None, "chunk"),
         (Some(Wire::Items(pb::Items { items: vec![item] })), "created"),
-        (session(1), "answer"),
-        (session(1_000), "answers"),
+        (session(1), "response"),
+        (session(1_000), "responses"),
         (history(pb::Event { item: None, ..event.clone() }), "item"),
         (history(event), "expired"),
     ] {
-        assert_eq!(field(decode_piece(pb::SnapshotPiece { piece })), expected);
+        assert_eq!(field(decode_chunk(pb::SnapshotChunk { chunk })), expected);
     }
 }
 
 /// A leader would never commit again after accepting a command that its peers or its disk reject.
 #[test]
 fn decoder_accepts_exactly_the_valid_commands() {
-    let (least, most) = store::TTL_LIMITS;
+    let (min, max) = store::TTL_LIMITS;
     let numbers = [0, 1, (1 << 63) - 1, 1 << 63, u64::MAX];
     let lengths = |limit| [0, 1, limit, limit + 1].map(|length: usize| vec![b'x'; length]);
     let mut actions = every_action();
@@ -333,14 +376,14 @@ fn decoder_accepts_exactly_the_valid_commands() {
         actions.push(put(b"k", b"v", Condition::Value(value[..].into())));
     }
     let millisecond = Duration::from_millis(1);
-    let times = [Duration::ZERO, least - millisecond, least, most, most + millisecond];
+    let times = [Duration::ZERO, min - millisecond, min, max, max + millisecond];
     actions.extend(times.map(Action::Grant));
-    let mut refused = 0;
+    let mut rejected = 0;
     for action in actions {
         let allowed = store::check(&action);
         let back = decode_command(encode_command(&command(action.clone())));
         assert_eq!(allowed.is_ok(), back.is_ok(), "{action:?}: {allowed:?}, {back:?}");
-        refused += usize::from(allowed.is_err());
+        rejected += usize::from(allowed.is_err());
     }
-    assert!(refused > 10, "{refused}");
+    assert!(rejected > 10, "{rejected}");
 }

@@ -1,13 +1,13 @@
-//! The rules of Raft that `ensemble test raft --bug NAME` breaks in the simulator.
+//! The bugs that `ensemble test raft --bug NAME` injects into Raft in the simulator.
 
 use std::collections::BTreeMap;
 
 use fault_test::{InjectedBug, Model, Mutation, Outcome, persist_last, simulate};
 use protocol::{Effect, Input, NodeId, RequestId};
-use raft_protocol::store::{Action, Answer, Condition, Item, Query};
+use raft_protocol::store::{Action, Condition, Item, Query, StoreResponse};
 use raft_protocol::{
-    Config, Configuration, Index, Member, Message, Notification, Occurrence, Raft, Record, Refusal,
-    Request, Route, Standing, Term,
+    Config, Configuration, EntryId, Error, Index, Member, MemberRole, Message, Notification, Raft,
+    Record, Request, RequestVote, RequestVoteResponse, Route, ServerEvent, Term,
 };
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "persist-after-send",
-        about: "A node answers before its disk has what the answer promises",
+        about: "A node responds before its vote or its entries are on disk",
         run: |seed| {
             simulate::<Cluster>(seed, Mutation { effects: persist_last, ..Mutation::default() })
         },
@@ -31,36 +31,47 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "vote-for-anyone",
         about: "A node votes for candidates whose log lacks entries",
-        run: |seed| simulate::<Cluster>(seed, Mutation { input: trust_log, ..Mutation::default() }),
+        run: |seed| {
+            simulate::<Cluster>(seed, Mutation { input: claim_longest_log, ..Mutation::default() })
+        },
     },
     InjectedBug {
         name: "read-locally",
-        about: "A node answers reads from its own copy without asking the others",
-        run: |seed| simulate::<Cluster>(seed, Mutation { input: peek, ..Mutation::default() }),
+        about: "A node serves reads from its own copy without confirming them with a quorum",
+        run: |seed| {
+            simulate::<Cluster>(seed, Mutation { input: read_locally, ..Mutation::default() })
+        },
     },
 ];
 
 fn vote_again(_: &Raft, mut effects: Vec<Effect<Raft>>) -> Vec<Effect<Raft>> {
     for effect in &mut effects {
-        if let Effect::Send(_, Message::Vote { granted, pre: false, .. }) = effect {
-            *granted = true;
+        if let Effect::Send(
+            _,
+            Message::RequestVoteResponse(RequestVoteResponse {
+                vote_granted, pre_vote: false, ..
+            }),
+        ) = effect
+        {
+            *vote_granted = true;
         }
     }
     effects
 }
 
 /// Lets each candidate claim the longest log.
-fn trust_log(_: &Raft, mut input: Input<Raft>) -> Option<Input<Raft>> {
-    if let Input::Message(_, Message::RequestVote { term, last, .. }) = &mut input {
-        *last = (Index(1 << 40), *term);
+fn claim_longest_log(_: &Raft, mut input: Input<Raft>) -> Option<Input<Raft>> {
+    if let Input::Message(_, Message::RequestVote(RequestVote { term, last_log, .. })) = &mut input
+    {
+        *last_log = EntryId { index: Index(1 << 40), term: *term };
     }
     Some(input)
 }
 
-fn peek(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
+fn read_locally(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
     match input {
         Input::Request(Request::Read(request_id, query, _)) => {
-            Some(Input::Request(Request::Peek(request_id, query)))
+            Some(Input::Request(Request::StaleRead(request_id, query)))
         }
         Input::Start
         | Input::Message(..)
@@ -83,10 +94,10 @@ impl Model for Cluster {
     fn node(me: NodeId, records: Vec<Record>, seed: u64) -> Raft {
         let member = |id| {
             let address = format!("n{id}:50071").into();
-            (NodeId(id), Member { address, standing: Standing::Voter })
+            (NodeId(id), Member { address, role: MemberRole::Voter })
         };
-        let founders = Configuration { members: (1..=Self::NODES).map(member).collect() };
-        Raft::new(Config::of(me), founders, records, StdRng::seed_from_u64(seed))
+        let initial_members = Configuration { members: (1..=Self::NODES).map(member).collect() };
+        Raft::new(Config::new(me), initial_members, records, StdRng::seed_from_u64(seed))
     }
 
     fn request(
@@ -109,17 +120,19 @@ impl Model for Cluster {
     }
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
-        if let Notification::Answered(request_id, answer, _) = notification {
-            return Some((*request_id, Outcome::Answered(shown(answer))));
+        if let Notification::Response(request_id, response, _) = notification {
+            return Some((*request_id, Outcome::Answered(response_json(response))));
         }
-        let Notification::Refused(request_id, refusal) = notification else { return None };
-        let may_be_done = *refusal == Refusal::Unknown;
-        let outcome = if may_be_done { Outcome::Unknown } else { Outcome::Failed };
-        Some((*request_id, outcome(format!("{refusal:?}"))))
+        let Notification::Failed(request_id, error) = notification else { return None };
+        let may_be_executed = *error == Error::Unknown;
+        let outcome = if may_be_executed { Outcome::Unknown } else { Outcome::Failed };
+        Some((*request_id, outcome(format!("{error:?}"))))
     }
 
     fn check(&mut self, node: NodeId, notification: &Notification) -> Result<(), String> {
-        let Notification::Occurred(Occurrence::Won(term)) = notification else { return Ok(()) };
+        let Notification::Event(ServerEvent::BecameLeader(term)) = notification else {
+            return Ok(());
+        };
         let leader = *self.leaders.entry(*term).or_insert(node);
         match leader == node {
             true => Ok(()),
@@ -128,30 +141,37 @@ impl Model for Cluster {
     }
 
     fn describe_message(from: NodeId, to: NodeId, message: &Message) -> Option<String> {
-        let Message::Vote { term, granted: true, pre: false } = message else { return None };
+        let Message::RequestVoteResponse(RequestVoteResponse {
+            term,
+            vote_granted: true,
+            pre_vote: false,
+        }) = message
+        else {
+            return None;
+        };
         Some(format!("{from} votes for {to} in term {}", term.0))
     }
 
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
-        let Notification::Occurred(occurrence) = notification else { return None };
-        if let Occurrence::Stood(term) = occurrence {
+        let Notification::Event(event) = notification else { return None };
+        if let ServerEvent::BecameCandidate(term) = event {
             return Some(format!("{node} is a candidate in term {}, with its own vote", term.0));
         }
-        let Occurrence::Won(term) = occurrence else { return None };
+        let ServerEvent::BecameLeader(term) = event else { return None };
         Some(format!("{node} leads in term {}", term.0))
     }
 }
 
-/// The answer as the clients of a real cluster record it.
-fn shown(answer: &Answer) -> Value {
+/// The response as the clients of a real cluster record it.
+fn response_json(response: &StoreResponse) -> Value {
     let item = |item: &Item| {
         let value = String::from_utf8_lossy(&item.value);
         json!({ "value": value, "version": item.version, "created": item.created })
     };
-    if let Answer::Put { version, previous } = answer {
+    if let StoreResponse::Put { version, previous } = response {
         return json!({ "version": version, "previous": previous });
     }
-    let Answer::Item(found) = answer else { return json!(format!("{answer:?}")) };
+    let StoreResponse::Item(found) = response else { return json!(format!("{response:?}")) };
     json!({ "found": found.as_ref().map(item) })
 }
 
@@ -160,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn judge_finds_every_flaw_and_nothing_else() {
+    fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
             simulate::<Cluster>(seed, Mutation::default())
         });

@@ -25,7 +25,7 @@ async fn write_with_unknown_outcome_is_not_retried() {
         fake.fail("put", fault.clone());
         let error = client.send(put("1")).await.expect_err("the outcome is unknown");
         assert!(matches!(error, Error::Unknown(_)), "{fault:?}: {error:?}");
-        assert!(error.may_have_been_done());
+        assert!(error.may_have_been_executed());
         assert_eq!(fake.calls("put").len(), 1, "{fault:?}");
         assert_eq!(fake.state().versions().len(), 1, "{fault:?}: it was done, once");
     }
@@ -39,9 +39,9 @@ async fn write_that_was_not_executed_is_retried() {
     fake.fail("put", Fault::Before(Status::unavailable("it begins to stop")));
     fake.fail("put", Fault::Before(Status::aborted("another entry took its place")));
     fake.fail("put", Fault::Before(exhausted("busy", Duration::from_millis(300))));
-    let clock = Instant::now();
+    let started = Instant::now();
     client.send(put("1")).await.unwrap();
-    assert!(clock.elapsed() >= Duration::from_millis(300), "{:?}", clock.elapsed());
+    assert!(started.elapsed() >= Duration::from_millis(300), "{:?}", started.elapsed());
     assert_eq!(fake.state().versions().len(), 1);
 }
 
@@ -66,21 +66,21 @@ async fn permanent_errors_are_not_retried() {
     for (status, expected) in [
         (Status::resource_exhausted(text()), Error::Full(text())),
         (Status::invalid_argument(text()), Error::Invalid(text())),
-        (Status::failed_precondition(text()), Error::Refused(text())),
+        (Status::failed_precondition(text()), Error::Rejected(text())),
     ] {
         let before = fake.calls("put").len();
         fake.fail("put", Fault::Before(status));
         let error = client.send(put("1")).await.expect_err("it is rejected");
-        assert_eq!((&error, error.may_have_been_done()), (&expected, false));
+        assert_eq!((&error, error.may_have_been_executed()), (&expected, false));
         assert_eq!(fake.calls("put").len(), before + 1);
     }
 }
 
 #[tokio::test]
-async fn write_with_unknown_outcome_says_so() {
+async fn unknown_outcome_of_a_write_is_reported() {
     let fake = Fake::start(1).await;
     let shell = Shell::new(&COMMANDS, &fake.addresses());
-    // The first attempt takes effect without an answer, and the second one is rejected.
+    // The first attempt takes effect without a response, and the second one is rejected.
     fake.fail("put", Fault::After(Status::unknown("the leader is gone")));
     fake.fail("put", Fault::Before(Status::invalid_argument("no")));
     let error = shell.fail("put k 1", 1).await;
@@ -93,16 +93,16 @@ async fn deadline_covers_all_retries() {
     let fake = Fake::start(3).await;
     let short = client(&fake).with_deadline(Duration::from_millis(400));
     fake.elect(None);
-    let clock = Instant::now();
+    let started = Instant::now();
     let error = short.send(get()).await.expect_err("there is no leader");
     assert!(matches!(&error, Error::Unavailable(reason) if !reason.is_empty()), "{error:?}");
-    assert!(clock.elapsed() >= Duration::from_millis(390), "{:?}", clock.elapsed());
-    let asked = fake.calls("get").len();
-    assert!(asked < 40, "{asked} attempts without a pause");
+    assert!(started.elapsed() >= Duration::from_millis(390), "{:?}", started.elapsed());
+    let attempts = fake.calls("get").len();
+    assert!(attempts < 40, "{attempts} attempts without a backoff");
 
     fake.elect(Some(1));
     fake.fail("put", Fault::Hang);
-    let error = short.send(put("1")).await.expect_err("no answer");
+    let error = short.send(put("1")).await.expect_err("no response");
     assert!(matches!(error, Error::Unknown(_)), "{error:?}");
 }
 

@@ -9,7 +9,9 @@ use chassis::server::status::status_with_reason;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::store_service_server::{StoreService, StoreServiceServer};
 use protocol::Trace;
-use raft_protocol::store::{Action, Answer, Command, Condition, Ordinal, Query, SessionId, Store};
+use raft_protocol::store::{
+    Action, Command, Condition, Query, SessionId, SessionSequence, Store, StoreResponse,
+};
 use raft_protocol::{Index, Time};
 pub(crate) use testing::server::Fault;
 use testing::server::{Connections, Server};
@@ -24,7 +26,7 @@ pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Call {
     pub(crate) node: u64,
     pub(crate) method: &'static str,
-    pub(crate) ordinal: Option<pb::Ordinal>,
+    pub(crate) session_sequence: Option<pb::SessionSequence>,
 }
 
 #[derive(Default)]
@@ -41,21 +43,20 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn apply(
         &mut self,
-        ordinal: Option<pb::Ordinal>,
+        session_sequence: Option<pb::SessionSequence>,
         action: Action,
-    ) -> Result<Answer, Status> {
+    ) -> Result<StoreResponse, Status> {
         self.applied = self.applied.next();
-        let ordinal = ordinal.map(|pb::Ordinal { session, sequence, acknowledged }| Ordinal {
-            session: SessionId(session),
-            sequence,
-            acknowledged,
-        });
-        let command = Command { ordinal, action, trace: Trace::default() };
+        let session_sequence =
+            session_sequence.map(|pb::SessionSequence { session, sequence, acknowledged }| {
+                SessionSequence { session: SessionId(session), sequence, acknowledged }
+            });
+        let command = Command { session_sequence, action, trace: Trace::default() };
         match self.store.apply(self.applied, Time(0), Some(&command)).0 {
-            None | Some(Answer::NoSession(_)) => {
+            None | Some(StoreResponse::NoSession(_)) => {
                 Err(status("NO_SESSION", Code::NotFound, "there is no such session", None))
             }
-            Some(answer) => Ok(answer),
+            Some(response) => Ok(response),
         }
     }
 
@@ -68,8 +69,8 @@ impl State {
     /// Returns an error unless the node leads or may forward the call.
     fn check_leader(&self, node: u64, route: i32) -> Result<(), Status> {
         match self.leader {
-            Some(leader) if leader == node || route != pb::Route::Here as i32 => Ok(()),
-            None if route != pb::Route::Here as i32 => Err(Status::unavailable("no leader")),
+            Some(leader) if leader == node || route != pb::Route::Redirect as i32 => Ok(()),
+            None if route != pb::Route::Redirect as i32 => Err(Status::unavailable("no leader")),
             leader => {
                 let address = leader.map(|leader| self.addresses[&leader].clone());
                 Err(status("NOT_LEADER", Code::FailedPrecondition, "it does not lead", address))
@@ -162,16 +163,16 @@ impl Node {
     async fn execute<A>(
         &self,
         method: &'static str,
-        ordinal: Option<pb::Ordinal>,
+        session_sequence: Option<pb::SessionSequence>,
         route: Option<i32>,
         work: impl FnOnce(&mut State) -> Result<A, Status>,
     ) -> Reply<A> {
         let state = || self.shared.state.lock().expect("no holder panics");
         let fault = {
             let mut state = state();
-            state.calls.push(Call { node: self.id, method, ordinal });
-            let place = state.faults.iter().position(|(of, _)| *of == method);
-            place.map(|place| state.faults.remove(place).1)
+            state.calls.push(Call { node: self.id, method, session_sequence });
+            let position = state.faults.iter().position(|(of, _)| *of == method);
+            position.map(|position| state.faults.remove(position).1)
         };
         let work = || {
             let mut state = state();
@@ -203,23 +204,23 @@ implement! {
         type WatchStream = ReceiverStream<Result<pb::WatchResponse, Status>>;
 
         async fn put(&self, request: Request<pb::PutRequest>) -> Reply<pb::PutResponse> {
-            let pb::PutRequest { key, value, ordinal, route, .. } = request.into_inner();
+            let pb::PutRequest { key, value, session_sequence, route, .. } = request.into_inner();
             let (key, value) = (key[..].into(), value[..].into());
             let action = Action::Put { key, value, lease: None, condition: Condition::Always };
             let put = |state: &mut State| {
-                let Answer::Put { version, previous } = state.apply(ordinal, action)? else {
+                let StoreResponse::Put { version, previous } = state.apply(session_sequence, action)? else {
                     panic!("it has no condition")
                 };
                 let (version, previous) = (version.0, previous.map(|previous| previous.0));
                 Ok(pb::PutResponse { done: true, version, previous, current: None })
             };
-            self.execute("put", ordinal, Some(route), put).await
+            self.execute("put", session_sequence, Some(route), put).await
         }
 
         async fn get(&self, request: Request<pb::GetRequest>) -> Reply<pb::GetResponse> {
             let pb::GetRequest { key, stale, route } = request.into_inner();
             let read = |state: &mut State| {
-                let Answer::Item(item) = state.store.query(&Query::Get(key[..].into())) else {
+                let StoreResponse::Item(item) = state.store.query(&Query::Get(key[..].into())) else {
                     panic!("a get returns an item")
                 };
                 let item = item.map(|item| pb::Item {
@@ -264,7 +265,7 @@ implement! {
             request: Request<pb::OpenSessionRequest>,
         ) -> Reply<pb::OpenSessionResponse> {
             let open = |state: &mut State| {
-                let Answer::Opened(session) = state.apply(None, Action::OpenSession)? else {
+                let StoreResponse::Opened(session) = state.apply(None, Action::OpenSession)? else {
                     panic!("no session was opened");
                 };
                 Ok(pb::OpenSessionResponse { session: session.0 })

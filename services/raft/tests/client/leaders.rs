@@ -19,7 +19,7 @@ async fn new_leader_is_found_with_one_redirect() {
             client.send(put("2")).await.unwrap();
         }
         let nodes: Vec<_> = fake.calls("put").split_off(before);
-        assert_eq!(nodes.len(), 4, "the old leader, which names the new one, is asked once");
+        assert_eq!(nodes.len(), 4, "the old leader, which names the new one, is called once");
         assert!(nodes[1..].iter().all(|call| call.node == leader), "{nodes:?}");
     }
 }
@@ -60,16 +60,19 @@ async fn reads_use_every_node_but_an_unresponsive_one() {
     }
     fake.fail("get", Fault::Hang);
     client.send_to_any(get()).await.unwrap();
-    let clock = Instant::now();
+    let started = Instant::now();
     let mut calls = fake.calls("get").split_off(9);
     let unresponsive = calls.remove(0).node;
     for _ in 0..3 {
         client.send_to_any(get()).await.unwrap();
     }
     // The node is avoided for half a second at least, which a busy machine may need for the reads.
-    if clock.elapsed() < Duration::from_millis(400) {
-        let asked = fake.calls("get").split_off(10);
-        assert!(asked.iter().all(|call| call.node != unresponsive), "{unresponsive}: {asked:?}");
+    if started.elapsed() < Duration::from_millis(400) {
+        let attempts = fake.calls("get").split_off(10);
+        assert!(
+            attempts.iter().all(|call| call.node != unresponsive),
+            "{unresponsive}: {attempts:?}"
+        );
     }
 }
 
@@ -82,8 +85,8 @@ async fn circular_redirects_are_retried_with_backoff() {
     fake.elect(Some(9));
     let error = short.send(get()).await.expect_err("there is no leader");
     assert!(matches!(error, Error::Unavailable(_)), "{error:?}");
-    let asked = fake.calls("get").len();
-    assert!(asked < 40, "{asked}");
+    let attempts = fake.calls("get").len();
+    assert!(attempts < 40, "{attempts}");
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use raft::client::{Client, Options};
 
 use crate::fake::{Fake, TEST_TIMEOUT};
 
-/// The time limit of the first attempt. A busy machine answers within it.
+/// The time limit of the first attempt. A busy machine responds within it.
 const ATTEMPT: Duration = Duration::from_secs(1);
 
 fn client(fake: &Fake) -> Client {

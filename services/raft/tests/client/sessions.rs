@@ -25,9 +25,12 @@ async fn command_with_unknown_outcome_is_retried_with_the_same_number() {
         let written = session.send(put("2")).await.unwrap();
         let calls = fake.calls("put").split_off(before);
         assert!(calls.len() >= 2, "{fault:?}: {calls:?}");
-        assert!(calls.iter().all(|call| call.ordinal == calls[0].ordinal), "{calls:?}");
-        let ordinal = calls[0].ordinal.expect("numbered");
-        assert_eq!((ordinal.sequence, ordinal.acknowledged), (2, 1));
+        assert!(
+            calls.iter().all(|call| call.session_sequence == calls[0].session_sequence),
+            "{calls:?}"
+        );
+        let session_sequence = calls[0].session_sequence.expect("numbered");
+        assert_eq!((session_sequence.sequence, session_sequence.acknowledged), (2, 1));
         let versions = fake.state().versions();
         assert_eq!((versions.len(), versions[1]), (2, written.version), "{fault:?}: done once");
     }
@@ -38,12 +41,12 @@ async fn ended_session_is_not_reopened() {
     let fake = Fake::start(3).await;
     let mut session = client(&fake).session();
     session.send(put("1")).await.unwrap();
-    let id = fake.calls("put")[0].ordinal.expect("numbered").session;
+    let id = fake.calls("put")[0].session_sequence.expect("numbered").session;
     fake.state().apply(None, Action::CloseSession(SessionId(id))).unwrap();
     for _ in 0..2 {
         let error = session.send(put("2")).await.expect_err("it is gone");
         assert!(matches!(error, Error::NoSession(_)), "{error:?}");
-        assert!(error.may_have_been_done());
+        assert!(error.may_have_been_executed());
     }
     session.close().await.unwrap();
 }
@@ -62,6 +65,6 @@ async fn timed_out_command_has_an_unknown_outcome() {
     fake.state().faults.clear();
     // The command was abandoned, so later ones do not wait for it.
     session.send(put("3")).await.unwrap();
-    let ordinal = fake.calls("put").last().unwrap().ordinal.expect("numbered");
-    assert_eq!((ordinal.sequence, ordinal.acknowledged), (3, 2));
+    let session_sequence = fake.calls("put").last().unwrap().session_sequence.expect("numbered");
+    assert_eq!((session_sequence.sequence, session_sequence.acknowledged), (3, 2));
 }

@@ -67,7 +67,7 @@ async fn node_that_rejects_the_watch_is_skipped() {
     let client = client(&fake);
     fake.fail("watch", Fault::Hang);
     fake.fail("watch", Fault::Before(Status::unavailable("it begins to stop")));
-    fake.fail("watch", Fault::Before(Status::resource_exhausted("ask another node")));
+    fake.fail("watch", Fault::Before(Status::resource_exhausted("try another node")));
     let mut watch = client.watch("", None).await.unwrap();
     client.send(put("1")).await.unwrap();
     assert_eq!(next(&mut watch).await, 1);

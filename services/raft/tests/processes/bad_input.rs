@@ -5,11 +5,12 @@ use std::time::Duration;
 use chassis::client::channel::{Channel, Connector};
 use chassis::client::health;
 use proto::ensemble::raft::v1 as pb;
+use proto::ensemble::raft::v1::peer_service_client::PeerServiceClient;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;
 use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, NODE, PATIENT, TEST_TIMEOUT, put};
+use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, NODE, TEST_TIMEOUT, put};
 use testing::process::{Process, free_address};
 use testing::wait::until;
 
@@ -19,7 +20,7 @@ async fn channel(cluster: &Cluster, id: u64) -> Channel {
 
 #[tokio::test]
 async fn invalid_requests_are_rejected_by_field() {
-    let cluster = Cluster::start(2, &PATIENT).await;
+    let cluster = Cluster::start(2, &LONG_ELECTION_TIMEOUTS).await;
     // A follower does not forward them.
     let (_, follower) = cluster.leader_and_follower().await;
     let mut store = StoreServiceClient::new(channel(&cluster, follower).await);
@@ -28,8 +29,8 @@ async fn invalid_requests_are_rejected_by_field() {
         assert_eq!(status.code(), Code::InvalidArgument, "{status}");
         assert!(status.message().starts_with(field), "{status}");
     }
-    let ordinal = Some(pb::Ordinal { session: 999, sequence: 1, acknowledged: 0 });
-    let status = store.put(pb::PutRequest { ordinal, ..put("k", "") }).await.unwrap_err();
+    let session_sequence = Some(pb::SessionSequence { session: 999, sequence: 1, acknowledged: 0 });
+    let status = store.put(pb::PutRequest { session_sequence, ..put("k", "") }).await.unwrap_err();
     assert_eq!(status.code(), Code::NotFound, "{status}");
     // Ids beyond the limit must not enter the log, because the node could not read them back.
     for (lease, code) in [(999, Code::NotFound), (u64::MAX, Code::InvalidArgument)] {
@@ -47,14 +48,14 @@ async fn invalid_requests_are_rejected_by_field() {
 
 #[tokio::test]
 async fn forged_votes_do_not_depose_the_leader() {
-    let cluster = Cluster::start(3, &PATIENT).await;
+    let cluster = Cluster::start(3, &LONG_ELECTION_TIMEOUTS).await;
     let (leader, follower) = cluster.leader_and_follower().await;
     let before = cluster.status(leader).await;
     let other = cluster.ids().into_iter().find(|id| ![leader, follower].contains(id)).unwrap();
     for term in [before.term + 1, 1 << 40, (1 << 63) - 1, u64::MAX] {
         for (candidate_id, id) in [(other, leader), (other, follower), (99, leader), (99, follower)]
         {
-            let mut node = RaftServiceClient::new(channel(&cluster, id).await);
+            let mut node = PeerServiceClient::new(channel(&cluster, id).await);
             let vote = pb::RequestVoteRequest {
                 term,
                 candidate_id,
@@ -65,7 +66,7 @@ async fn forged_votes_do_not_depose_the_leader() {
             let mut request = Request::new(vote);
             request.set_timeout(Duration::from_secs(1));
             let granted = node.request_vote(request).await;
-            assert!(!granted.is_ok_and(|vote| vote.get_ref().result), "term {term}");
+            assert!(!granted.is_ok_and(|vote| vote.get_ref().vote_granted), "term {term}");
         }
     }
     let after = cluster.status(leader).await;
@@ -87,15 +88,15 @@ async fn forged_entries_crash_no_node() {
         let forged = |index, term| pb::AppendEntriesRequest {
             term: status.term + 1,
             leader_id: id % 3 + 1,
-            previous_log_index: status.applied,
+            prev_log_index: status.applied,
             entries: vec![pb::Entry { index, term, ..<_>::default() }],
             ..<_>::default()
         };
-        let mut node = RaftServiceClient::new(channel(&cluster, id).await);
+        let mut node = PeerServiceClient::new(channel(&cluster, id).await);
         for entry in [forged(status.applied + 1, 1), forged(status.applied + 7, status.term)] {
             let mut request = Request::new(entry);
             request.set_timeout(Duration::from_millis(500));
-            // The node must survive the call, whatever it answers.
+            // The node must survive the call, whatever its response.
             let _ = node.append_entries(request).await;
         }
     }
@@ -104,8 +105,8 @@ async fn forged_entries_crash_no_node() {
 }
 
 #[tokio::test]
-async fn calls_of_the_original_specification_work() {
-    let cluster = Cluster::start(3, &PATIENT).await;
+async fn unary_calls_of_the_course_document_work() {
+    let cluster = Cluster::start(3, &LONG_ELECTION_TIMEOUTS).await;
     let (_, follower) = cluster.leader_and_follower().await;
     let mut node = RaftServiceClient::new(channel(&cluster, follower).await);
     let set = pb::SetValRequest { key: "a".into(), value: "1".into() };
@@ -120,21 +121,22 @@ async fn calls_of_the_original_specification_work() {
     assert_eq!(response.address, cluster.address(leader));
     // A candidate with an older term receives the current one.
     let vote = pb::RequestVoteRequest { candidate_id: leader, ..<_>::default() };
-    let vote = node.request_vote(vote).await.unwrap().into_inner();
-    assert!(!vote.result && vote.term > 0, "{vote:?}");
+    let mut peer = PeerServiceClient::new(channel(&cluster, follower).await);
+    let vote = peer.request_vote(vote).await.unwrap().into_inner();
+    assert!(!vote.vote_granted && vote.term > 0, "{vote:?}");
 }
 
 #[tokio::test]
-async fn member_is_added_only_if_its_node_answers() {
+async fn member_is_added_only_if_its_node_responds() {
     let cluster = Cluster::start(2, &[]).await;
-    let stranger = Cluster::start(1, &[("RAFT_CLUSTER", "other")]).await;
+    let other_cluster = Cluster::start(1, &[("RAFT_CLUSTER", "other")]).await;
     let before = cluster.status(1).await.members;
     let nowhere = free_address();
     for (id, address, reason) in [
         (8, "nonsense", "not a host and port"),
         (8, &nowhere, "start node 8 there"),
         (1, cluster.address(2), "is the address of node 2, not 1"),
-        (1, stranger.address(1), "is of cluster \"other\""),
+        (1, other_cluster.address(1), "is of cluster \"other\""),
     ] {
         let add = pb::AddMemberRequest { id, address: address.into(), ..<_>::default() };
         let error = cluster.client().send(add).await.unwrap_err();
@@ -148,7 +150,7 @@ async fn member_is_added_only_if_its_node_answers() {
 async fn second_node_with_the_same_id_does_not_start() {
     let cluster = Cluster::start(3, &[]).await;
     let mut variables = cluster.variables(1);
-    let other = cluster.folder.path().join("other");
+    let other = cluster.root.path().join("other");
     variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
     variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
     let output = Process::start(NODE, &variables).refused(TEST_TIMEOUT).await;
@@ -162,7 +164,7 @@ async fn node_with_swapped_addresses_of_its_peers_does_not_start() {
     let mut variables = cluster.variables(1);
     let [one, two, three] = [1, 2, 3].map(|id| cluster.address(id));
     variables.insert("RAFT_MEMBERS".into(), format!("1={one},2={three},3={two}"));
-    let other = cluster.folder.path().join("other");
+    let other = cluster.root.path().join("other");
     variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
     variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
     let output = Process::start(NODE, &variables).refused(TEST_TIMEOUT).await;
@@ -176,16 +178,16 @@ async fn member_outlasts_another_cluster_at_the_addresses_of_its_peers() {
     let others = cluster.ids().into_iter().filter(|id| *id != member).collect::<Vec<_>>();
     let members = others.iter().map(|id| format!("{id}={}", cluster.address(*id)));
     let members = members.collect::<Vec<_>>().join(",");
-    let mut strangers = Vec::new();
+    let mut foreign_nodes = Vec::new();
     for id in &others {
         cluster.kill(*id);
         let mut variables = cluster.variables(*id);
         variables.insert("RAFT_CLUSTER".into(), "other".into());
         variables.insert("RAFT_MEMBERS".into(), members.clone());
         variables.get_mut("RAFT_DIRECTORY").unwrap().push_str("-other");
-        strangers.push(variables);
+        foreign_nodes.push(variables);
     }
-    let strangers = strangers.iter().map(|it| Process::start(NODE, it)).collect::<Vec<_>>();
+    let foreign_nodes = foreign_nodes.iter().map(|it| Process::start(NODE, it)).collect::<Vec<_>>();
     let address = cluster.address(member).parse().unwrap();
     let is_ready = async || {
         let status = health::check(address, None, "ensemble.raft.v1.StoreService", TEST_TIMEOUT);
@@ -194,7 +196,7 @@ async fn member_outlasts_another_cluster_at_the_addresses_of_its_peers() {
     let node = &cluster.nodes[&member];
     let report = "is not ready, because most voters reject it: this is cluster";
     until(node, async || (node.log().contains(report) && !is_ready().await).then_some(())).await;
-    drop(strangers);
+    drop(foreign_nodes);
     for id in others {
         cluster.run(id);
     }

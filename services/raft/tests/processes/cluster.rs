@@ -18,30 +18,30 @@ pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const NODE: &str = env!("CARGO_BIN_EXE_raft-node");
 
-/// Keeps the leader in office when heartbeats are late, as on a busy machine. The first election
+/// Timeouts that keep the leader when heartbeats are late, as on a busy machine. The first election
 /// takes as long.
-pub(crate) const PATIENT: [(&str, &str); 2] =
+pub(crate) const LONG_ELECTION_TIMEOUTS: [(&str, &str); 2] =
     [("RAFT_ELECTION_MIN_MS", "4000"), ("RAFT_ELECTION_MAX_MS", "5000")];
 
 pub(crate) struct Cluster {
-    pub(crate) folder: TempDir,
+    pub(crate) root: TempDir,
     addresses: BTreeMap<u64, String>,
-    founders: u64,
+    initial_size: u64,
     variables: Vec<(&'static str, String)>,
     pub(crate) nodes: BTreeMap<u64, Process>,
 }
 
 impl Cluster {
     /// Starts nodes with these variables, and waits for a leader.
-    pub(crate) async fn start(founders: u64, variables: &[(&'static str, &str)]) -> Self {
+    pub(crate) async fn start(initial_size: u64, variables: &[(&'static str, &str)]) -> Self {
         let mut cluster = Self {
-            folder: TempDir::new().unwrap(),
-            addresses: (1..=founders).map(|id| (id, free_address())).collect(),
-            founders,
+            root: TempDir::new().unwrap(),
+            addresses: (1..=initial_size).map(|id| (id, free_address())).collect(),
+            initial_size,
             variables: variables.iter().map(|(name, value)| (*name, (*value).into())).collect(),
             nodes: BTreeMap::new(),
         };
-        for id in 1..=founders {
+        for id in 1..=initial_size {
             cluster.run(id);
         }
         cluster.leader().await;
@@ -49,14 +49,14 @@ impl Cluster {
     }
 
     pub(crate) fn variables(&self, id: u64) -> BTreeMap<String, String> {
-        let founders = self.addresses.range(..=self.founders);
-        let members = founders.map(|(id, address)| format!("{id}={address}"));
+        let initial_members = self.addresses.range(..=self.initial_size);
+        let members = initial_members.map(|(id, address)| format!("{id}={address}"));
         let mut variables = BTreeMap::from([
             ("RAFT_ID".to_owned(), id.to_string()),
             ("RAFT_MEMBERS".to_owned(), members.collect::<Vec<_>>().join(",")),
             ("RAFT_DIRECTORY".to_owned(), self.directory(id).display().to_string()),
         ]);
-        if self.founders < id {
+        if self.initial_size < id {
             variables.insert("RAFT_ADDRESS".to_owned(), self.addresses[&id].clone());
         }
         let own = self.variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
@@ -65,7 +65,7 @@ impl Cluster {
     }
 
     pub(crate) fn directory(&self, id: u64) -> PathBuf {
-        self.folder.path().join(id.to_string())
+        self.root.path().join(id.to_string())
     }
 
     pub(crate) fn addresses(&self) -> Vec<String> {
@@ -105,7 +105,7 @@ impl Cluster {
         self.client_within(TEST_TIMEOUT)
     }
 
-    /// The status of a running node, as soon as it answers.
+    /// The status of a running node, as soon as it responds.
     pub(crate) async fn status(&self, id: u64) -> pb::GetStatusResponse {
         wait::until(&self.nodes[&id], async || self.try_status(id).await).await
     }
@@ -118,12 +118,12 @@ impl Cluster {
     /// Removes a member. This is repeated while the leader or the members change, and then an
     /// earlier request may have been executed.
     pub(crate) async fn remove(&self, id: u64) {
-        let (client, started, mut may_be_done) = (self.client(), Instant::now(), false);
+        let (client, started, mut may_be_executed) = (self.client(), Instant::now(), false);
         while let Err(error) = client.send(pb::RemoveMemberRequest { id, route: 0 }).await {
-            if may_be_done && error.to_string().contains("does not exist") {
+            if may_be_executed && error.to_string().contains("does not exist") {
                 return;
             }
-            may_be_done |= error.may_have_been_done();
+            may_be_executed |= error.may_have_been_executed();
             assert!(started.elapsed() < TEST_TIMEOUT, "{error}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -156,7 +156,7 @@ impl Cluster {
     pub(crate) async fn wait_for_voter(&self, id: u64) {
         let is_voter = |status: &pb::MemberStatus| {
             let member = status.member.as_ref();
-            member.is_some_and(|it| it.id == id && it.standing() == pb::member::Standing::Voter)
+            member.is_some_and(|it| it.id == id && it.role() == pb::member::MemberRole::Voter)
         };
         self.until(|statuses| {
             let leader = statuses.iter().find(|status| status.role == "leader")?;

@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use chassis::client::channel::Connector;
-use proto::compat as course;
+use proto::compat;
 use proto::compat::raft_service_client::RaftServiceClient;
 use raft::COMMANDS;
 use raft::client::Error;
 use serde_json::{Value, json};
 use testing::commands::Shell;
 
-use crate::cluster::{Cluster, PATIENT, TEST_TIMEOUT, put};
+use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
 
 async fn start(nodes: u64, timeouts: &[(&'static str, &str)]) -> (Cluster, Shell) {
     let variables = [&[("ENSEMBLE_FAULTS", "on")][..], timeouts].concat();
@@ -23,8 +23,8 @@ async fn start(nodes: u64, timeouts: &[(&'static str, &str)]) -> (Cluster, Shell
 async fn eventually(shell: &Shell, command: &str) -> Value {
     let started = Instant::now();
     loop {
-        let mut answers = shell.run(command).await;
-        let Some(failure) = answers.failure else { return answers.json.remove(0) };
+        let mut output = shell.run(command).await;
+        let Some(failure) = output.failure else { return output.json.remove(0) };
         assert!(started.elapsed() < TEST_TIMEOUT, "{command}: {failure}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -52,8 +52,8 @@ async fn keys_are_set_read_and_deleted() {
     shell.succeed("put k 3 --if-value 2").await;
     shell.fail("delete k --if-value 2", 3).await;
     shell.succeed("cas k 3 4").await;
-    let unmet = &shell.run("cas k 3 5").await.json[0];
-    assert_eq!([&unmet["done"], &unmet["current"]["value"]], [&json!(false), &json!("4")]);
+    let failed = &shell.run("cas k 3 5").await.json[0];
+    assert_eq!([&failed["done"], &failed["current"]["value"]], [&json!(false), &json!("4")]);
     assert!(shell.fail("cas none x y", 3).await.contains("there is no such key"));
 }
 
@@ -118,8 +118,8 @@ async fn leases_are_kept_until_they_end() {
 }
 
 #[tokio::test]
-async fn status_shows_every_node_and_which_do_not_answer() {
-    let (mut cluster, shell) = start(2, &PATIENT).await;
+async fn status_shows_every_node_and_which_do_not_respond() {
+    let (mut cluster, shell) = start(2, &LONG_ELECTION_TIMEOUTS).await;
     let table = shell.succeed("status").await.text;
     let rows = table.lines().collect::<Vec<_>>();
     assert!(rows[1].starts_with("1 ") && rows[2].starts_with("2 "), "{table}");
@@ -137,7 +137,7 @@ async fn status_shows_every_node_and_which_do_not_answer() {
 
 #[tokio::test]
 async fn members_and_leadership_change() {
-    let (cluster, shell) = start(3, &PATIENT).await;
+    let (cluster, shell) = start(3, &LONG_ELECTION_TIMEOUTS).await;
     let (_, next) = cluster.leader_and_follower().await;
     assert_eq!(eventually(&shell, &format!("transfer {next}")).await["leader"], next);
     let leader = &shell.succeed("leader").await.json[0];
@@ -145,17 +145,17 @@ async fn members_and_leadership_change() {
     assert_eq!(leader["address"], cluster.address(id));
 
     let other = 1 + id % 3;
-    let standing = async || {
+    let member_role = async || {
         let members = &shell.succeed("member list").await.json[0];
-        members[other as usize - 1]["standing"].clone()
+        members[other as usize - 1]["role"].clone()
     };
     eventually(&shell, &format!("member remove {other}")).await;
     let add = format!("member add {other} {} --learner", cluster.address(other));
     eventually(&shell, &add).await;
-    assert_eq!(standing().await, "learner");
+    assert_eq!(member_role().await, "learner");
     // It has to catch up first.
     eventually(&shell, &format!("member promote {other}")).await;
-    assert_eq!(standing().await, "voter");
+    assert_eq!(member_role().await, "voter");
     let error = shell.fail("member promote 9", 1).await;
     assert!(error.starts_with("member 9: ") && error.contains("does not exist"), "{error}");
 
@@ -168,17 +168,17 @@ async fn members_and_leadership_change() {
 }
 
 #[tokio::test]
-async fn client_of_the_course_is_served_without_settings() {
+async fn legacy_client_is_served_without_settings() {
     let cluster = Cluster::start(1, &[]).await;
     eventually(&Shell::new(&COMMANDS, &cluster.addresses()), "put word hello").await;
     let channel = Connector::new(None).connect(cluster.address(1), TEST_TIMEOUT).await.unwrap();
     let mut client = RaftServiceClient::new(channel);
-    let leader = client.get_leader(course::GetLeaderRequest {}).await.unwrap().into_inner();
+    let leader = client.get_leader(compat::GetLeaderRequest {}).await.unwrap().into_inner();
     assert_eq!((leader.leader_id, &*leader.address), (1, cluster.address(1)));
-    client.set_val(course::SetValRequest { key: "k".into(), value: -5 }).await.unwrap();
-    let get = |key: &str| course::GetValRequest { key: key.into() };
+    client.set_val(compat::SetValRequest { key: "k".into(), value: -5 }).await.unwrap();
+    let get = |key: &str| compat::GetValRequest { key: key.into() };
     assert_eq!(client.get_val(get("k")).await.unwrap().into_inner().value, -5);
     assert!(client.get_val(get("word")).await.unwrap_err().message().contains("no int32"));
-    client.suspend(course::SuspendRequest { period: f32::NAN }).await.unwrap_err();
-    client.suspend(course::SuspendRequest { period: 0.5 }).await.unwrap();
+    client.suspend(compat::SuspendRequest { period: f32::NAN }).await.unwrap_err();
+    client.suspend(compat::SuspendRequest { period: 0.5 }).await.unwrap();
 }

@@ -80,7 +80,7 @@ async fn new_member_catches_up_by_snapshot() {
     cluster.wait_for_replication().await;
     let joined = cluster.status(3).await;
     assert!(joined.snapshot > 0 && joined.keys == 100, "{joined:?}");
-    // It finds its way back if it is removed while it is down.
+    // The node rejoins if it is removed while it is down.
     cluster.kill(3);
     cluster.remove(3).await;
     cluster.run(3);
@@ -103,7 +103,7 @@ async fn node_without_a_majority_is_alive_but_not_ready() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(health::check(address, None, "", TEST_TIMEOUT).await.unwrap(), Status::Serving);
-    // It names the last leader, which answers nothing.
+    // The node still names the last leader, which does not respond.
     assert!(client.leader().await.is_err());
     let error = client.send(put("during", "1")).await.unwrap_err();
     let stale = pb::GetRequest { stale: true, ..get("before") };
@@ -115,5 +115,5 @@ async fn node_without_a_majority_is_alive_but_not_ready() {
     client.session().send(put("after", "1")).await.unwrap();
     // A write that was reported as not executed has no effect.
     let during = client.send(get("during")).await.unwrap().item;
-    assert!(during.is_none() || error.may_have_been_done(), "{error}");
+    assert!(during.is_none() || error.may_have_been_executed(), "{error}");
 }

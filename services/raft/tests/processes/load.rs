@@ -17,10 +17,10 @@ impl Load {
         Self(fault_test::Load::start(&WORKLOAD, frontend, 1, clients, Duration::from_millis(1)))
     }
 
-    /// Waits until this many more calls were answered.
+    /// Waits until this many more calls have completed.
     pub(crate) async fn progress(&self, calls: usize) {
         let progress = tokio::time::timeout(TEST_TIMEOUT, self.0.progress(calls)).await;
-        progress.expect("clients get no answers any more");
+        progress.expect("clients get no responses any more");
     }
 
     /// Stops the clients and checks the guarantees on their history.

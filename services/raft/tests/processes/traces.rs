@@ -7,7 +7,7 @@ use chassis::telemetry::{Span, decode_trace};
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
 
-use crate::cluster::{Cluster, PATIENT, TEST_TIMEOUT, put};
+use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
 use testing::collector::{Collector, under};
 
 const PUT: &str = "ensemble.raft.v1.StoreService/Put";
@@ -16,7 +16,8 @@ const PUT: &str = "ensemble.raft.v1.StoreService/Put";
 async fn write_through_a_follower_is_traced_on_all_members() {
     let collector = Collector::start();
     let url = collector.url();
-    let variables = [&[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &*url)][..], &PATIENT].concat();
+    let variables =
+        [&[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &*url)][..], &LONG_ELECTION_TIMEOUTS].concat();
     let cluster = Cluster::start(3, &variables).await;
     let (leader, follower) = cluster.leader_and_follower().await;
     let connector = Connector::new(None);

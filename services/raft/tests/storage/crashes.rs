@@ -14,11 +14,11 @@ async fn torn_write_keeps_all_durable_records() {
     let log = &files(original.path(), "log-")[0];
     let (mut states, mut ends) = (vec![model.clone()], vec![written(log)]);
     for index in 1..=60 {
-        let value = vec![7; usize::try_from(workload.draw(600)).unwrap()];
+        let value = vec![7; usize::try_from(workload.random_below(600)).unwrap()];
         let mut records = vec![Record::Append(vec![put(index, 1, &value)])];
         if index % 7 == 0 {
             let term = raft_protocol::Term(index);
-            records.insert(0, Record::Ballot(term, None));
+            records.insert(0, Record::HardState(term, None));
         }
         records.iter().for_each(|record| model.apply(record));
         storage.persist(records).await.unwrap();
@@ -29,23 +29,24 @@ async fn torn_write_keeps_all_durable_records() {
     let bytes = fs::read(log).unwrap();
     let last = *ends.last().unwrap();
     for number in 0..40 {
-        let cut = ends[0] + usize::try_from(workload.draw((last - ends[0]) as u64)).unwrap();
-        let durable = ends.partition_point(|&end| end <= cut) - 1;
-        let mut torn = bytes[..cut].to_vec();
-        let frame = ends[durable + 1] - cut;
+        let torn_at =
+            ends[0] + usize::try_from(workload.random_below((last - ends[0]) as u64)).unwrap();
+        let durable = ends.partition_point(|&end| end <= torn_at) - 1;
+        let mut torn = bytes[..torn_at].to_vec();
+        let frame = ends[durable + 1] - torn_at;
         match number % 4 {
             // The file is shorter, or ends with zeros, with random bytes, or with missing
             // blocks.
             0 => (),
             1 => torn.resize(bytes.len(), 0),
             2 => {
-                torn.extend((0..frame).map(|_| u8::try_from(workload.draw(256)).unwrap()));
+                torn.extend((0..frame).map(|_| u8::try_from(workload.random_below(256)).unwrap()));
                 torn.resize(bytes.len(), 0);
             }
             _ => {
                 torn.truncate(ends[durable]);
-                torn.resize(cut, 0);
-                torn.extend_from_slice(&bytes[cut..ends[durable + 1]]);
+                torn.resize(torn_at, 0);
+                torn.extend_from_slice(&bytes[torn_at..ends[durable + 1]]);
                 torn.resize(bytes.len(), 0);
             }
         }
@@ -59,7 +60,7 @@ async fn torn_write_keeps_all_durable_records() {
         let whole = [Some(durable), Some(durable + 1)];
         assert!(
             whole.contains(&recovered_state),
-            "{recovered_state:?} for {durable}, cut at {cut}: {number}"
+            "{recovered_state:?} for {durable}, torn at {torn_at}: {number}"
         );
 
         let mut model = states[recovered_state.unwrap()].clone();
@@ -68,7 +69,7 @@ async fn torn_write_keeps_all_durable_records() {
         storage.persist(vec![more]).await.unwrap();
         storage.close().await.unwrap();
         let (storage, recovered) = open(directory.path());
-        assert!(model.matches(&recovered), "cut at {cut}: {number}");
+        assert!(model.matches(&recovered), "torn at {torn_at}: {number}");
         storage.close().await.unwrap();
     }
 }
@@ -98,12 +99,12 @@ async fn crash_at_any_step_of_a_snapshot_is_recovered() {
         let directory = copy(before.path());
         fs::write(directory.path().join(&name), bytes).unwrap();
         let (storage, recovered) = open(directory.path());
-        assert_eq!((recovered.snapshot.0, recovered.last()), (Index(2), Index(10)));
+        assert_eq!((recovered.snapshot.index, recovered.last()), (Index(2), Index(10)));
         assert!(!directory.path().join(name).exists());
         storage.persist(vec![Record::Compact(snapshot(9, 1))]).await.unwrap();
         storage.close().await.unwrap();
         let (storage, recovered) = open(directory.path());
-        assert_eq!((recovered.snapshot.0, recovered.last()), (Index(9), Index(10)));
+        assert_eq!((recovered.snapshot.index, recovered.last()), (Index(9), Index(10)));
         storage.close().await.unwrap();
     }
     // The crash came during the removal of the replaced segments.
@@ -117,7 +118,7 @@ async fn crash_at_any_step_of_a_snapshot_is_recovered() {
             fs::copy(path, directory.path().join(path.file_name().unwrap())).unwrap();
         }
         let (storage, recovered) = open(directory.path());
-        assert_eq!((recovered.snapshot.0, recovered.last()), (Index(9), Index(10)));
+        assert_eq!((recovered.snapshot.index, recovered.last()), (Index(9), Index(10)));
         storage.close().await.unwrap();
         assert_eq!(files(directory.path(), "snapshot-").len(), 1);
         assert!(!directory.path().join(gone[0].file_name().unwrap()).exists());

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use raft_protocol::{Index, Record};
 
-use super::model::{copy, files, open, put, refusal, snapshot, written};
+use super::model::{copy, files, open, open_error, put, snapshot, written};
 
 fn copy_with_change(
     original: &Path,
@@ -21,7 +21,7 @@ fn copy_with_change(
 }
 
 fn assert_rejected(directory: &Path, file: &Path, at: usize) {
-    let error = refusal(directory);
+    let error = open_error(directory);
     let name = file.file_name().unwrap().to_str().unwrap();
     for part in [name, "Remove this member", "empty directory"] {
         assert!(error.contains(part), "byte {at} of {name}: no {part:?} in {error}");
@@ -65,7 +65,7 @@ async fn damaged_meta_is_rejected() {
     let length = fs::read(&file).unwrap().len();
     for at in (0..length - 1).step_by(5) {
         let directory = copy_with_change(original.path(), &file, |bytes| bytes[at] ^= 4);
-        refusal(directory.path());
+        open_error(directory.path());
     }
     fs::remove_file(&file).unwrap();
     assert_rejected(original.path(), &file, 0);
@@ -83,7 +83,7 @@ async fn missing_segment_is_rejected() {
     for log in used_segments(original.path()) {
         let directory = copy(original.path());
         fs::remove_file(directory.path().join(log.file_name().unwrap())).unwrap();
-        let error = refusal(directory.path());
+        let error = open_error(directory.path());
         assert!(error.contains("Remove this member"), "{error}");
     }
 }

@@ -85,7 +85,7 @@ async fn full_snapshot(path: &Path, received: bool) {
     limit_file_size(None);
     storage.close().await.unwrap_err();
     let (storage, recovered) = open(path);
-    assert_eq!((recovered.snapshot.0.0, recovered.last().0), (0, 10));
+    assert_eq!((recovered.snapshot.index.0, recovered.last().0), (0, 10));
     storage.close().await.unwrap();
 }
 

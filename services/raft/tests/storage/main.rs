@@ -20,7 +20,7 @@ async fn durable_records_survive_a_restart() {
         let (mut model, mut workload) = (Model::default(), Workload::new(seed));
         for batch in 1..=40 {
             storage.persist(workload.batch(&mut model)).await.unwrap();
-            if workload.draw(12) == 0 || batch == 40 {
+            if workload.random_below(12) == 0 || batch == 40 {
                 storage.close().await.unwrap();
                 let (again, recovered) = open(directory.path());
                 assert!(model.matches(&recovered), "seed {seed}: {recovered:?} for {model:?}");
@@ -36,9 +36,9 @@ async fn long_log_spans_segments_until_a_snapshot_replaces_them() {
     let directory = tempfile::tempdir().unwrap();
     let (storage, _) = open(directory.path());
     let (mut model, value) = (Model::default(), vec![7; 1 << 20]);
-    let ballot = Record::Ballot(Term(1), Some(NodeId(2)));
-    model.apply(&ballot);
-    storage.persist(vec![ballot]).await.unwrap();
+    let hard_state = Record::HardState(Term(1), Some(NodeId(2)));
+    model.apply(&hard_state);
+    storage.persist(vec![hard_state]).await.unwrap();
     for index in 1..=20 {
         let append = Record::Append(vec![put(index, 1, &value)]);
         model.apply(&append);
@@ -58,8 +58,8 @@ async fn long_log_spans_segments_until_a_snapshot_replaces_them() {
     let bytes = files(directory.path(), "log-").iter().map(|path| written(path)).sum::<usize>();
     assert!(bytes < 22 << 20, "only the file that is being written stays, not {bytes} bytes");
     let (storage, recovered) = open(directory.path());
-    assert_eq!((recovered.snapshot.0, recovered.last()), (Index(40), Index(40)));
-    assert_eq!(recovered.ballot, Some((Term(1), Some(NodeId(2)))));
+    assert_eq!((recovered.snapshot.index, recovered.last()), (Index(40), Index(40)));
+    assert_eq!(recovered.hard_state, Some((Term(1), Some(NodeId(2)))));
     storage.close().await.unwrap();
 }
 
@@ -67,12 +67,15 @@ async fn long_log_spans_segments_until_a_snapshot_replaces_them() {
 async fn batch_with_two_terms_may_start_a_segment() {
     let directory = tempfile::tempdir().unwrap();
     let (storage, _) = open(directory.path());
-    let [first, second] = [1, 2].map(|term| Record::Ballot(Term(term), Some(NodeId(term))));
+    let [first, second] = [1, 2].map(|term| Record::HardState(Term(term), Some(NodeId(term))));
     let large = Record::Append(vec![put(1, 2, &vec![7; 1 << 20])]);
     storage.persist(vec![first, second, large]).await.unwrap();
     storage.close().await.unwrap();
     let (storage, recovered) = open(directory.path());
-    assert_eq!((recovered.ballot, recovered.last()), (Some((Term(2), Some(NodeId(2)))), Index(1)));
+    assert_eq!(
+        (recovered.hard_state, recovered.last()),
+        (Some((Term(2), Some(NodeId(2)))), Index(1))
+    );
     storage.close().await.unwrap();
 }
 

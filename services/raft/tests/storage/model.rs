@@ -9,13 +9,13 @@ use protocol::{NodeId, Trace};
 use raft::storage::{Owner, Storage};
 use raft_protocol::store::{Action, Command, Condition, Store};
 use raft_protocol::{
-    Configuration, Entry, Index, Member, Payload, Record, Snapshot, Standing, Term, Time,
+    Configuration, Entry, EntryId, Index, Member, MemberRole, Payload, Record, Snapshot, Term, Time,
 };
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 pub(crate) fn owner() -> Owner {
-    Owner { cluster: "test".into(), node: NodeId(2), founders: [1, 2, 3].map(NodeId).into() }
+    Owner { cluster: "test".into(), node: NodeId(2), initial_members: [1, 2, 3].map(NodeId).into() }
 }
 
 pub(crate) fn open(directory: &Path) -> (Storage, Recovered) {
@@ -23,7 +23,7 @@ pub(crate) fn open(directory: &Path) -> (Storage, Recovered) {
     (storage, Recovered::from_records(&records))
 }
 
-pub(crate) fn refusal(directory: &Path) -> String {
+pub(crate) fn open_error(directory: &Path) -> String {
     format!("{:#}", Storage::open(directory, &owner()).unwrap_err())
 }
 
@@ -31,7 +31,8 @@ pub(crate) fn put(index: u64, term: u64, value: &[u8]) -> Arc<Entry> {
     let key = format!("key {}", index % 50).into_bytes().into();
     let (lease, condition) = (None, Condition::Always);
     let action = Action::Put { key, value: value.into(), lease, condition };
-    let payload = Payload::Command(Command { ordinal: None, action, trace: Trace::default() });
+    let payload =
+        Payload::Command(Command { session_sequence: None, action, trace: Trace::default() });
     Arc::new(Entry { index: Index(index), term: Term(term), time: Time(index), payload })
 }
 
@@ -42,16 +43,20 @@ pub(crate) fn snapshot(index: u64, term: u64) -> Arc<Snapshot> {
     if let Payload::Command(command) = &entry.payload {
         store.apply(entry.index, entry.time, Some(command));
     }
-    let member = Member { address: format!("at:{index}").into(), standing: Standing::Voter };
+    let member = Member { address: format!("at:{index}").into(), role: MemberRole::Voter };
     let configuration = Arc::new(Configuration { members: [(NodeId(1), member)].into() });
-    Arc::new(Snapshot { last: (Index(index), Term(term)), configuration, store })
+    Arc::new(Snapshot {
+        last: EntryId { index: Index(index), term: Term(term) },
+        configuration,
+        store,
+    })
 }
 
 /// The state that the storage returned when it was opened.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recovered {
-    pub(crate) ballot: Option<(Term, Option<NodeId>)>,
-    pub(crate) snapshot: (Index, Term),
+    pub(crate) hard_state: Option<(Term, Option<NodeId>)>,
+    pub(crate) snapshot: EntryId,
     pub(crate) entries: Vec<Arc<Entry>>,
 }
 
@@ -60,54 +65,54 @@ impl Recovered {
         let mut recovered = Self::default();
         for record in records {
             match record {
-                Record::Ballot(term, vote) => recovered.ballot = Some((*term, *vote)),
+                Record::HardState(term, vote) => recovered.hard_state = Some((*term, *vote)),
                 Record::Append(entries) => {
                     assert_eq!(entries[0].index, recovered.last().next());
                     recovered.entries.extend(entries.iter().cloned());
                 }
                 Record::Install(read) => {
-                    assert!(recovered.entries.is_empty() && recovered.ballot.is_none());
-                    let wrote = snapshot(read.last.0.0, read.last.1.0);
+                    assert!(recovered.entries.is_empty() && recovered.hard_state.is_none());
+                    let wrote = snapshot(read.last.index.0, read.last.term.0);
                     assert_eq!(read.configuration, wrote.configuration);
-                    assert!(Iterator::eq(read.store.parts(), wrote.store.parts()));
+                    assert!(Iterator::eq(read.store.chunks(), wrote.store.chunks()));
                     recovered.snapshot = read.last;
                 }
-                Record::Compact(_) => panic!("it never tells that"),
+                Record::Compact(_) => panic!("recovery returns no such record"),
             }
         }
         recovered
     }
 
     pub(crate) fn last(&self) -> Index {
-        self.entries.last().map_or(self.snapshot.0, |entry| entry.index)
+        self.entries.last().map_or(self.snapshot.index, |entry| entry.index)
     }
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Model {
-    pub(crate) ballot: Option<(Term, Option<NodeId>)>,
+    pub(crate) hard_state: Option<(Term, Option<NodeId>)>,
     /// The latest installed snapshot, which precedes the entries.
-    installed: (Index, Term),
+    installed: EntryId,
     pub(crate) entries: Vec<Arc<Entry>>,
     /// Snapshots that are written in the background, and may be durable.
-    background_snapshots: BTreeSet<(Index, Term)>,
+    background_snapshots: BTreeSet<EntryId>,
     /// The commit index. Later entries may be overwritten.
     commit: Index,
 }
 
 impl Model {
     pub(crate) fn last(&self) -> Index {
-        self.entries.last().map_or(self.installed.0, |entry| entry.index)
+        self.entries.last().map_or(self.installed.index, |entry| entry.index)
     }
 
     fn term(&self, index: Index) -> Option<Term> {
-        let at = index.0.checked_sub(self.installed.0.0 + 1)?;
+        let at = index.0.checked_sub(self.installed.index.0 + 1)?;
         self.entries.get(usize::try_from(at).unwrap()).map(|entry| entry.term)
     }
 
     pub(crate) fn apply(&mut self, record: &Record) {
         match record {
-            Record::Ballot(term, vote) => self.ballot = Some((*term, *vote)),
+            Record::HardState(term, vote) => self.hard_state = Some((*term, *vote)),
             Record::Append(entries) => {
                 self.entries.retain(|entry| entry.index < entries[0].index);
                 self.entries.extend(entries.iter().cloned());
@@ -116,7 +121,7 @@ impl Model {
                 self.background_snapshots.insert(snapshot.last);
             }
             Record::Install(snapshot) => {
-                let (index, term) = snapshot.last;
+                let EntryId { index, term } = snapshot.last;
                 if self.term(index) == Some(term) {
                     self.entries.retain(|entry| index < entry.index);
                 } else {
@@ -133,8 +138,8 @@ impl Model {
     pub(crate) fn matches(&self, recovered: &Recovered) -> bool {
         let snapshots = recovered.snapshot == self.installed
             || self.background_snapshots.contains(&recovered.snapshot);
-        let after = self.entries.iter().filter(|entry| recovered.snapshot.0 < entry.index);
-        snapshots && recovered.ballot == self.ballot && after.eq(recovered.entries.iter())
+        let after = self.entries.iter().filter(|entry| recovered.snapshot.index < entry.index);
+        snapshots && recovered.hard_state == self.hard_state && after.eq(recovered.entries.iter())
     }
 }
 
@@ -142,30 +147,30 @@ impl Model {
 pub(crate) struct Workload {
     random: StdRng,
     term: u64,
-    pub(crate) longest: usize,
+    pub(crate) max_value_bytes: usize,
 }
 
 impl Workload {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { random: StdRng::seed_from_u64(seed), term: 1, longest: 300 }
+        Self { random: StdRng::seed_from_u64(seed), term: 1, max_value_bytes: 300 }
     }
 
-    pub(crate) fn draw(&mut self, bound: u64) -> u64 {
+    pub(crate) fn random_below(&mut self, bound: u64) -> u64 {
         self.random.random_range(0..bound)
     }
 
     fn entries(&mut self, model: &Model) -> Vec<Arc<Entry>> {
         let last = model.last().0;
-        let from = if self.draw(6) == 0 {
+        let from = if self.random_below(6) == 0 {
             self.term += 1;
-            model.commit.0 + 1 + self.draw(last - model.commit.0 + 1)
+            model.commit.0 + 1 + self.random_below(last - model.commit.0 + 1)
         } else {
             last + 1
         };
-        let count = 1 + self.draw(4);
+        let count = 1 + self.random_below(4);
         (from..from + count)
             .map(|index| {
-                let length = self.random.random_range(0..=self.longest);
+                let length = self.random.random_range(0..=self.max_value_bytes);
                 let mut value = vec![0_u8; length];
                 self.random.fill(&mut value[..]);
                 put(index, self.term, &value)
@@ -176,20 +181,20 @@ impl Workload {
     fn record(&mut self, model: &Model) -> Record {
         let latest =
             model.background_snapshots.last().copied().unwrap_or_default().max(model.installed);
-        match self.draw(24) {
+        match self.random_below(24) {
             0..3 => {
                 self.term += 1;
-                let vote = (self.draw(2) == 0).then(|| NodeId(1 + self.draw(3)));
-                Record::Ballot(Term(self.term), vote)
+                let vote = (self.random_below(2) == 0).then(|| NodeId(1 + self.random_below(3)));
+                Record::HardState(Term(self.term), vote)
             }
-            3 if latest.0 < model.commit => {
-                let index = latest.0.0 + 1 + self.draw(model.commit.0 - latest.0.0);
+            3 if latest.index < model.commit => {
+                let index = latest.index.0 + 1 + self.random_below(model.commit.0 - latest.index.0);
                 let term = model.term(Index(index)).unwrap();
                 Record::Compact(snapshot(index, term.0))
             }
             4 => {
-                let index = model.commit.max(latest.0).0 + 1 + self.draw(6);
-                let same = model.term(Index(index)).filter(|_| self.draw(2) == 0);
+                let index = model.commit.max(latest.index).0 + 1 + self.random_below(6);
+                let same = model.term(Index(index)).filter(|_| self.random_below(2) == 0);
                 let term = same.unwrap_or_else(|| {
                     self.term += 1;
                     Term(self.term)
@@ -204,12 +209,12 @@ impl Workload {
     /// Generates a batch of records, and applies it to the model.
     pub(crate) fn batch(&mut self, model: &mut Model) -> Vec<Record> {
         let mut records = Vec::new();
-        for _ in 0..=self.draw(3) {
+        for _ in 0..=self.random_below(3) {
             let record = self.record(model);
             model.apply(&record);
             records.push(record);
             let ahead = model.last().0 - model.commit.0;
-            model.commit = Index(model.commit.0 + self.draw(ahead + 1));
+            model.commit = Index(model.commit.0 + self.random_below(ahead + 1));
         }
         records
     }

@@ -34,9 +34,9 @@ async fn directory_of_another_owner_is_rejected() {
     assert_rejected(path, &node, &["node 2 of cluster \"test\"", "node 3", "RAFT_ID"]);
     let cluster = Owner { cluster: "other".into(), ..owner() };
     assert_rejected(path, &cluster, &["cluster \"test\"", "cluster \"other\"", "RAFT_DIRECTORY"]);
-    let founders = Owner { founders: [2, 4].map(NodeId).into(), ..owner() };
-    assert_rejected(path, &founders, &["nodes 1, 2, 3", "nodes 2, 4"]);
-    let joins = Owner { founders: <_>::default(), ..owner() };
+    let initial_members = Owner { initial_members: [2, 4].map(NodeId).into(), ..owner() };
+    assert_rejected(path, &initial_members, &["nodes 1, 2, 3", "nodes 2, 4"]);
+    let joins = Owner { initial_members: <_>::default(), ..owner() };
     assert_rejected(path, &joins, &["nodes 1, 2, 3", "joined"]);
     open(path).0.close().await.unwrap();
 }

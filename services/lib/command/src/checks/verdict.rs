@@ -12,7 +12,7 @@ const COUNT_MS: u64 = 1_000;
 /// A guarantee, and whether the observations agree with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Guarantee {
-    /// Unique, such as `raft/one-leader`.
+    /// Unique, such as `raft/election-safety`.
     pub id: &'static str,
     /// The system that gives it.
     pub system: &'static str,

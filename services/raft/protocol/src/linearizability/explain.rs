@@ -2,26 +2,26 @@
 
 use std::fmt::{self, Display, Formatter, Write as _};
 
-use super::search::{Observed, Stuck, observation};
-use super::{Contradiction, Operation, OperationId, OperationKind, Outcome, version_of};
-use crate::store::{Answer, Condition, Item, Key};
+use super::search::{DeadEnd, Observation, observe};
+use super::{Operation, OperationId, OperationKind, Outcome, Violation, version_of};
+use crate::store::{Condition, Item, Key, StoreResponse};
 
-const SHOWN: usize = 8;
+const LISTED_LIMIT: usize = 8;
 
 /// Explains where the search for a valid order got stuck.
-pub(super) fn explanation(operations: &[Operation], key: &Key, stuck: &Stuck) -> String {
-    let tried = if stuck.gave_up { "no order that was tried" } else { "no order" };
-    let mut text = format!("{tried} explains the answers for key {}\n", key.escape_ascii());
-    let hidden = stuck.taken.len().saturating_sub(SHOWN);
+pub(super) fn explanation(operations: &[Operation], key: &Key, dead_end: &DeadEnd) -> String {
+    let tried = if dead_end.gave_up { "no order that was tried" } else { "no order" };
+    let mut text = format!("{tried} explains the responses for key {}\n", key.escape_ascii());
+    let hidden = dead_end.taken.len().saturating_sub(LISTED_LIMIT);
     if 0 < hidden {
         line(&mut text, format_args!("after {hidden} operations that can be explained, and"));
     } else {
         line(&mut text, "it was absent at first; then");
     }
-    for number in &stuck.taken[hidden..] {
+    for number in &dead_end.taken[hidden..] {
         line(&mut text, format_args!("    {}", operations[*number]));
     }
-    let state = match &stuck.state {
+    let state = match &dead_end.state {
         None => "the key is absent".to_owned(),
         Some((value, Some(version))) => {
             format!("it is {} of version {version}", value.escape_ascii())
@@ -30,33 +30,33 @@ pub(super) fn explanation(operations: &[Operation], key: &Key, stuck: &Stuck) ->
             format!("it is {} of an unreported version", value.escape_ascii())
         }
     };
-    if !stuck.awaited.is_empty() {
+    if !dead_end.awaited.is_empty() {
         line(&mut text, format_args!("{state}, and must stay so for"));
-        list(&mut text, operations, &stuck.awaited);
+        list(&mut text, operations, &dead_end.awaited);
         line(&mut text, "but earlier operations are missing");
     } else {
         line(&mut text, format_args!("{state}, and next must be one of"));
     }
-    list(&mut text, operations, &stuck.waiting);
+    list(&mut text, operations, &dead_end.waiting);
     text
 }
 
 fn list(text: &mut String, operations: &[Operation], numbers: &[usize]) {
-    for number in numbers.iter().take(SHOWN) {
+    for number in numbers.iter().take(LISTED_LIMIT) {
         line(text, format_args!("    {}", operations[*number]));
     }
-    if let Some(more) = numbers.len().checked_sub(SHOWN).filter(|more| 0 < *more) {
+    if let Some(more) = numbers.len().checked_sub(LISTED_LIMIT).filter(|more| 0 < *more) {
         line(text, format_args!("    or {more} more"));
     }
 }
 
-pub(super) fn pair(operations: &[Operation], what: &str, numbers: [usize; 2]) -> Contradiction {
-    let mut explanation = format!("two operations {what}\n");
+pub(super) fn pair(operations: &[Operation], problem: &str, numbers: [usize; 2]) -> Violation {
+    let mut explanation = format!("two operations {problem}\n");
     for number in numbers {
         line(&mut explanation, format_args!("    {}", operations[number]));
     }
     let operations = numbers.map(OperationId).to_vec();
-    Contradiction { explanation, is_proven: true, operations }
+    Violation { explanation, is_conclusive: true, operations }
 }
 
 fn line(text: &mut String, line: impl Display) {
@@ -65,13 +65,13 @@ fn line(text: &mut String, line: impl Display) {
 
 impl Display for Operation {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let called = self.called.at.as_secs_f64();
+        let invoked = self.invoked.at.as_secs_f64();
         let key = self.key.escape_ascii();
         match &self.outcome {
-            Outcome::Answered(moment, _) => {
-                write!(f, "{called:.3} to {:.3}", moment.at.as_secs_f64())?;
+            Outcome::Completed(timestamp, _) => {
+                write!(f, "{invoked:.3} to {:.3}", timestamp.at.as_secs_f64())?;
             }
-            Outcome::Unknown | Outcome::Nothing => write!(f, "from {called:.3} on")?,
+            Outcome::Unknown | Outcome::Rejected => write!(f, "from {invoked:.3} on")?,
         }
         write!(f, " client {} ", self.client)?;
         match &self.kind {
@@ -82,31 +82,43 @@ impl Display for Operation {
             OperationKind::Get => write!(f, "get {key}")?,
         }
         match &self.outcome {
-            Outcome::Answered(_, answer) => write_answer(f, &self.kind, answer),
-            Outcome::Unknown => write!(f, ": no answer"),
-            Outcome::Nothing => write!(f, ": refused"),
+            Outcome::Completed(_, response) => write_response(f, &self.kind, response),
+            Outcome::Unknown => write!(f, ": no response"),
+            Outcome::Rejected => write!(f, ": rejected"),
         }
     }
 }
 
-fn write_answer(f: &mut Formatter<'_>, kind: &OperationKind, answer: &Answer) -> fmt::Result {
-    match observation(kind, answer) {
-        Observed::Changed(previous) => {
-            let done = if let Answer::Put { .. } = answer { "set" } else { "deleted" };
-            write!(f, ": {done} at version {}, ", version_of(answer).unwrap_or_default())?;
+fn write_response(
+    f: &mut Formatter<'_>,
+    kind: &OperationKind,
+    response: &StoreResponse,
+) -> fmt::Result {
+    match observe(kind, response) {
+        Observation::Changed(previous) => {
+            let done = if let StoreResponse::Put { .. } = response { "set" } else { "deleted" };
+            write!(f, ": {done} at version {}, ", version_of(response).unwrap_or_default())?;
             match previous {
                 Some(previous) => write!(f, "before it {previous}"),
                 None => write!(f, "absent before"),
             }
         }
-        Observed::Seen(item) => {
-            write!(f, ": {}", if let Answer::Unmet(_) = answer { "unmet, " } else { "" })?;
+        Observation::Seen(item) => {
+            write!(
+                f,
+                ": {}",
+                if let StoreResponse::ConditionFailed(_) = response {
+                    "condition failed, "
+                } else {
+                    ""
+                }
+            )?;
             let Some(Item { value, version, created, .. }) = item else {
                 return write!(f, "absent");
             };
             write!(f, "{} of version {version}, created {created}", value.escape_ascii())
         }
-        Observed::Invalid => write!(f, ": {answer:?}, which is no answer to that"),
+        Observation::Invalid => write!(f, ": {response:?}, which does not fit the request"),
     }
 }
 

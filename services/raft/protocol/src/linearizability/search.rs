@@ -1,98 +1,98 @@
-//! Searches for an order of one key's operations that explains every answer.
+//! Searches for an order of one key's operations that explains every response.
 //!
-//! This is Lowe's variant of Wing and Gong's search (Testing for linearizability, 2017): take any
+//! This is Lowe's variant of Wing and Gong's search ("Testing for linearizability", 2017): take any
 //! operation that may be next, remember each combination of taken operations and key state, and
 //! backtrack when nothing fits. Versions reduce the choices:
 //!
 //! - The reported versions, in order, form a timeline that every explanation follows. Each belongs
-//!   to an answered mutation, or to an unknown one that must have happened.
+//!   to a completed mutation, or to an unknown one that must have happened.
 //! - A read that matches the current state can be taken at once. If there is none, so can the
 //!   mutation with the next version of the timeline. Neither excludes a solution.
 //!
-//! The remaining choice is which unknown mutation produced a version without an owner or an
-//! unreported version. Mutations that no later answer distinguishes count as one choice. A path is
-//! dropped if another one reached the same state with fewer of them.
+//! The remaining choice is which unknown mutation produced a version without a known writer or an
+//! unreported version. Mutations that no later response distinguishes count as one choice. A path
+//! is dropped if another one reached the same state with fewer of them.
 
 use std::collections::BTreeMap;
 
 use super::{Operation, OperationKind, Outcome};
-use crate::store::{Answer, Condition, Item, Value};
+use crate::store::{Condition, Item, StoreResponse, Value};
 
-/// The maximum number of choices, because proving that no order exists could take forever.
+/// The maximum number of choices, because showing that no order exists could take forever.
 const CHOICES_LIMIT: usize = 100_000;
 
 /// The furthest point of a failed search, as operation numbers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Stuck {
+pub(super) struct DeadEnd {
     pub(super) gave_up: bool,
     pub(super) taken: Vec<usize>,
     /// The value and version of the key at that point, as far as known.
     pub(super) state: Option<(Value, Option<u64>)>,
     /// Later reads that observe this state, so that it must not change before them.
     pub(super) awaited: Vec<usize>,
-    /// Operations that are possible next but contradict the state, in the order of their answers.
+    /// Operations that are possible next but contradict the state, in the order of their responses.
     pub(super) waiting: Vec<usize>,
 }
 
 /// Returns the number of unknown operations that must have happened.
-pub(super) fn explain(operations: &[Operation], numbers: &[usize]) -> Result<usize, Stuck> {
+pub(super) fn explain(operations: &[Operation], numbers: &[usize]) -> Result<usize, DeadEnd> {
     Search::new(operations, numbers).run()
 }
 
-struct Known<'a> {
+struct CompletedOperation<'a> {
     number: usize,
-    called: u64,
-    answered: u64,
+    invoked: u64,
+    completed: u64,
     kind: &'a OperationKind,
-    observed: Observed<'a>,
+    observation: Observation<'a>,
 }
 
-/// The information in an answer about its key.
+/// The information in a response about its key.
 #[derive(Clone, Copy)]
-pub(super) enum Observed<'a> {
+pub(super) enum Observation<'a> {
     /// The key was changed. Contains its previous version.
     Changed(Option<u64>),
     Seen(Option<&'a Item>),
     Invalid,
 }
 
-struct Unknown<'a> {
+struct UnknownOperation<'a> {
     number: usize,
-    called: u64,
+    invoked: u64,
     kind: &'a OperationKind,
 }
 
-/// A version that appears in an answer.
+/// A version that appears in a response.
 #[derive(Default)]
 struct Slot<'a> {
     version: u64,
-    /// The answered mutation with this version, as an index into `known`.
-    owner: Option<usize>,
+    /// The completed mutation with this version, as an index into `known`.
+    writer: Option<usize>,
     value: Option<&'a Value>,
     readers: Vec<usize>,
-    /// Whether an answer implies that the key was absent before.
-    is_birth: bool,
+    /// Whether a response implies that the key was absent before.
+    is_creation: bool,
 }
 
 struct Search<'a> {
-    /// Answered operations, in the order of their calls.
-    known: Vec<Known<'a>>,
-    /// Indexes into `known`, in the order of the answers.
-    answers: Vec<usize>,
-    unknown: Vec<Unknown<'a>>,
+    /// Completed operations, in the order of their invocations.
+    known: Vec<CompletedOperation<'a>>,
+    /// Indexes into `known`, in the order of the responses.
+    responses: Vec<usize>,
+    unknown: Vec<UnknownOperation<'a>>,
     timeline: Vec<Slot<'a>>,
     /// For each value, the slots that an unknown mutation must have written.
     wanted: BTreeMap<&'a Value, Vec<usize>>,
-    /// For each creation version in an answer, the last slot with it.
-    lives: BTreeMap<u64, usize>,
+    /// For each creation version in a response, the last slot with it.
+    last_slot_by_creation: BTreeMap<u64, usize>,
 }
 
 /// A partial order of the operations.
 #[derive(Clone)]
 struct Path<'a> {
     used: Vec<bool>,
-    /// How many of `known` were called before the first unexplained answer.
-    callable: usize,
+    /// How many of `known` were invoked before the first unexplained response.
+    invoked_count: usize,
     /// Those of them that are not taken yet, in order.
     active: Vec<usize>,
     explained: usize,
@@ -104,71 +104,74 @@ struct Path<'a> {
 }
 
 impl Path<'_> {
-    fn is_done(&self, place: usize) -> bool {
-        place < self.callable && self.active.binary_search(&place).is_err()
+    fn is_done(&self, index: usize) -> bool {
+        index < self.invoked_count && self.active.binary_search(&index).is_err()
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct State<'a> {
     value: &'a Value,
-    /// None if its version appears in no answer.
+    /// None if its version appears in no response.
     slot: Option<usize>,
-    /// None if no later answer contains it.
+    /// None if no later response contains it.
     created: Option<u64>,
 }
 
 /// The part of a path that determines how it can continue, besides the unknown mutations.
-type Place<'a> = (usize, Vec<usize>, usize, Option<State<'a>>);
+type CacheKey<'a> = (usize, Vec<usize>, usize, Option<State<'a>>);
 
 /// An unknown mutation that may be next, and whether its version was reported.
 #[derive(Clone, Copy)]
 struct Choice {
     unknown: usize,
-    observed: bool,
+    is_reported: bool,
 }
 
 impl<'a> Search<'a> {
     fn new(operations: &'a [Operation], numbers: &[usize]) -> Self {
         let (mut known, mut unknown) = (Vec::new(), Vec::new());
         for number in numbers.iter().copied() {
-            let Operation { kind, called, outcome, .. } = &operations[number];
-            let called = called.place;
+            let Operation { kind, invoked, outcome, .. } = &operations[number];
+            let invoked = invoked.order;
             match outcome {
-                Outcome::Answered(answered, answer) => {
-                    let observed = observation(kind, answer);
-                    let answered = answered.place;
-                    known.push((Known { number, called, answered, kind, observed }, answer));
+                Outcome::Completed(completed, response) => {
+                    let observation = observe(kind, response);
+                    let completed = completed.order;
+                    known.push((
+                        CompletedOperation { number, invoked, completed, kind, observation },
+                        response,
+                    ));
                 }
                 Outcome::Unknown if *kind != OperationKind::Get => {
-                    unknown.push(Unknown { number, called, kind });
+                    unknown.push(UnknownOperation { number, invoked, kind });
                 }
-                Outcome::Unknown | Outcome::Nothing => (),
+                Outcome::Unknown | Outcome::Rejected => (),
             }
         }
         let timeline = timeline(&known);
-        let known = known.into_iter().map(|(known, _)| known).collect::<Vec<_>>();
-        let mut answers = (0..known.len()).collect::<Vec<_>>();
-        answers.sort_by_key(|place| known[*place].answered);
+        let known = known.into_iter().map(|(operation, _)| operation).collect::<Vec<_>>();
+        let mut responses = (0..known.len()).collect::<Vec<_>>();
+        responses.sort_by_key(|index| known[*index].completed);
         let mut wanted: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        let mut lives = BTreeMap::new();
-        for (place, slot) in timeline.iter().enumerate() {
-            if let (None, Some(value)) = (slot.owner, slot.value) {
-                wanted.entry(value).or_default().push(place);
+        let mut last_slot_by_creation = BTreeMap::new();
+        for (index, slot) in timeline.iter().enumerate() {
+            if let (None, Some(value)) = (slot.writer, slot.value) {
+                wanted.entry(value).or_default().push(index);
             }
             for reader in &slot.readers {
-                if let Observed::Seen(Some(item)) = known[*reader].observed {
-                    lives.insert(item.created.0, place);
+                if let Observation::Seen(Some(item)) = known[*reader].observation {
+                    last_slot_by_creation.insert(item.created.0, index);
                 }
             }
         }
-        Self { known, answers, unknown, timeline, wanted, lives }
+        Self { known, responses, unknown, timeline, wanted, last_slot_by_creation }
     }
 
-    fn run(&self) -> Result<usize, Stuck> {
+    fn run(&self) -> Result<usize, DeadEnd> {
         let mut path = Path {
             used: vec![false; self.unknown.len()],
-            callable: 0,
+            invoked_count: 0,
             active: Vec::new(),
             explained: 0,
             next: 0,
@@ -177,13 +180,13 @@ impl<'a> Search<'a> {
             taken: 0,
         };
         let mut taken = Vec::new();
-        let mut stuck = Stuck::default();
+        let mut dead_end = DeadEnd::default();
         let mut furthest = None;
         let mut untried: Vec<(Path<'_>, Choice)> = Vec::new();
-        let mut seen: BTreeMap<Place<'_>, Vec<(u64, Vec<bool>)>> = BTreeMap::new();
+        let mut seen: BTreeMap<CacheKey<'_>, Vec<(u64, Vec<bool>)>> = BTreeMap::new();
         let mut choices_made = 0;
         loop {
-            let Some(deadline) = self.settle(&mut path, &mut taken) else {
+            let Some(deadline) = self.take_matching_reads(&mut path, &mut taken) else {
                 return Ok(path.used.iter().filter(|used| **used).count());
             };
             if self.take_next_of_timeline(&mut path, &mut taken) {
@@ -191,25 +194,25 @@ impl<'a> Search<'a> {
             }
             if furthest.is_none_or(|furthest| furthest < path.taken) {
                 furthest = Some(path.taken);
-                stuck = self.stuck(&path, &taken);
+                dead_end = self.dead_end(&path, &taken);
             }
             let choices = self.choices(&path, deadline);
-            let place = (path.callable, path.active.clone(), path.next, path.state);
-            let before = seen.entry(place).or_default();
-            let is_hopeless = before.iter().any(|(floor, used)| {
+            let key = (path.invoked_count, path.active.clone(), path.next, path.state);
+            let before = seen.entry(key).or_default();
+            let is_dominated = before.iter().any(|(floor, used)| {
                 *floor <= path.floor
                     && used.iter().zip(&path.used).all(|(before, here)| before <= here)
             });
-            if !is_hopeless {
+            if !is_dominated {
                 before.push((path.floor, path.used.clone()));
                 untried.extend(choices.into_iter().map(|choice| (path.clone(), choice)));
             }
             let Some((from, choice)) = untried.pop() else {
-                return Err(stuck);
+                return Err(dead_end);
             };
             choices_made += 1;
             if choices_made == CHOICES_LIMIT {
-                return Err(Stuck { gave_up: true, ..stuck });
+                return Err(DeadEnd { gave_up: true, ..dead_end });
             }
             path = from;
             taken.truncate(path.taken);
@@ -218,32 +221,38 @@ impl<'a> Search<'a> {
     }
 
     /// Takes every matching read. Returns the deadline for the next operation, none at the end.
-    fn settle(&self, path: &mut Path<'a>, taken: &mut Vec<usize>) -> Option<u64> {
+    fn take_matching_reads(&self, path: &mut Path<'a>, taken: &mut Vec<usize>) -> Option<u64> {
         loop {
-            while self.answers.get(path.explained).is_some_and(|place| path.is_done(*place)) {
+            while self.responses.get(path.explained).is_some_and(|index| path.is_done(*index)) {
                 path.explained += 1;
             }
-            let deadline = self.known[*self.answers.get(path.explained)?].answered;
-            while self.known.get(path.callable).is_some_and(|known| known.called < deadline) {
-                path.active.push(path.callable);
-                path.callable += 1;
+            let deadline = self.known[*self.responses.get(path.explained)?].completed;
+            while self
+                .known
+                .get(path.invoked_count)
+                .is_some_and(|operation| operation.invoked < deadline)
+            {
+                path.active.push(path.invoked_count);
+                path.invoked_count += 1;
             }
-            let fitting = |place: &usize| self.fits_read(*place, path.state);
+            let fitting = |index: &usize| self.fits_read(*index, path.state);
             let (reads, rest): (Vec<_>, Vec<_>) = path.active.iter().partition(|at| fitting(at));
             if reads.is_empty() {
                 return Some(deadline);
             }
             path.active = rest;
             path.taken += reads.len();
-            taken.extend(reads.into_iter().map(|place| self.known[place].number));
+            taken.extend(reads.into_iter().map(|index| self.known[index].number));
         }
     }
 
-    fn fits_read(&self, place: usize, state: Option<State<'a>>) -> bool {
-        let Known { kind, observed: Observed::Seen(item), .. } = &self.known[place] else {
+    fn fits_read(&self, index: usize, state: Option<State<'a>>) -> bool {
+        let CompletedOperation { kind, observation: Observation::Seen(item), .. } =
+            &self.known[index]
+        else {
             return false;
         };
-        let believable = kind.condition().is_none_or(|condition| !condition.holds(*item));
+        let is_consistent = kind.condition().is_none_or(|condition| !condition.holds(*item));
         let same = match (item, state) {
             (None, None) => true,
             (Some(item), Some(state)) => {
@@ -253,18 +262,22 @@ impl<'a> Search<'a> {
             }
             (None, Some(_)) | (Some(_), None) => false,
         };
-        believable && same
+        is_consistent && same
     }
 
     fn version(&self, state: State<'a>) -> Option<u64> {
         state.slot.map(|slot| self.timeline[slot].version)
     }
 
-    /// Takes the mutation with the next version of the timeline, if it was answered and fits.
+    /// Takes the mutation with the next version of the timeline, if it completed and fits.
     fn take_next_of_timeline(&self, path: &mut Path<'a>, taken: &mut Vec<usize>) -> bool {
         let Some(slot) = self.timeline.get(path.next) else { return false };
-        let Some(place) = slot.owner.filter(|place| *place < path.callable) else { return false };
-        let Known { number, kind, observed: Observed::Changed(previous), .. } = self.known[place]
+        let Some(index) = slot.writer.filter(|index| *index < path.invoked_count) else {
+            return false;
+        };
+        let CompletedOperation {
+            number, kind, observation: Observation::Changed(previous), ..
+        } = self.known[index]
         else {
             return false;
         };
@@ -273,7 +286,7 @@ impl<'a> Search<'a> {
             && self.holds(kind, path)
             && !self.is_awaited(path);
         if fits {
-            path.active.retain(|active| *active != place);
+            path.active.retain(|active| *active != index);
             path.taken += 1;
             taken.push(number);
             self.reach_next(path, kind);
@@ -284,8 +297,9 @@ impl<'a> Search<'a> {
     fn reach_next(&self, path: &mut Path<'a>, kind: &'a OperationKind) {
         let version = self.timeline[path.next].version;
         let created = path.state.map_or(Some(version), |state| state.created);
-        let is_seen =
-            |created: &u64| self.lives.get(created).is_some_and(|last| path.next <= *last);
+        let is_seen = |created: &u64| {
+            self.last_slot_by_creation.get(created).is_some_and(|last| path.next <= *last)
+        };
         let created = created.filter(is_seen);
         path.state = match kind {
             OperationKind::Put(value, _) => Some(State { value, slot: Some(path.next), created }),
@@ -299,7 +313,7 @@ impl<'a> Search<'a> {
     fn is_awaited(&self, path: &Path<'a>) -> bool {
         let slot = path.state.and_then(|state| state.slot);
         slot.is_some_and(|slot| {
-            self.timeline[slot].readers.iter().any(|place| !path.is_done(*place))
+            self.timeline[slot].readers.iter().any(|index| !path.is_done(*index))
         })
     }
 
@@ -328,40 +342,40 @@ impl<'a> Search<'a> {
     /// The unknown mutations that may be next, the most promising last.
     fn choices(&self, path: &Path<'a>, deadline: u64) -> Vec<Choice> {
         let slot = self.timeline.get(path.next);
-        let owner = slot.and_then(|slot| slot.owner).map(|place| &self.known[place].observed);
-        // The answer with the next version names its predecessor, so nothing can be between them.
-        if self.is_awaited(path) || matches!(owner, Some(Observed::Changed(Some(_)))) {
+        let writer = slot.and_then(|slot| slot.writer).map(|index| &self.known[index].observation);
+        // The response with the next version names its predecessor, so nothing can be between them.
+        if self.is_awaited(path) || matches!(writer, Some(Observation::Changed(Some(_)))) {
             return Vec::new();
         }
-        let mut alike = Vec::new();
+        let mut seen_classes = Vec::new();
         // The last one is tried first, so mutations that may be needed later come earlier.
-        let (mut silent, mut wanted, mut unwanted) = (Vec::new(), Vec::new(), Vec::new());
-        for (unknown, Unknown { called, kind, .. }) in self.unknown.iter().enumerate() {
-            if path.used[unknown] || deadline < *called || !self.holds(kind, path) {
+        let (mut unreported, mut wanted, mut unwanted) = (Vec::new(), Vec::new(), Vec::new());
+        for (unknown, UnknownOperation { invoked, kind, .. }) in self.unknown.iter().enumerate() {
+            if path.used[unknown] || deadline < *invoked || !self.holds(kind, path) {
                 continue;
             }
             let is_wanted = self.is_wanted(unknown, path);
             // One of several equivalent mutations is enough.
-            let sort = match kind {
+            let class = match kind {
                 OperationKind::Put(value, condition) => {
                     (Some(value).filter(|_| is_wanted), condition, true)
                 }
                 OperationKind::Delete(condition) => (None, condition, false),
                 OperationKind::Get => continue,
             };
-            if alike.contains(&sort) {
+            if seen_classes.contains(&class) {
                 continue;
             }
-            alike.push(sort);
-            if slot.is_some() && owner.is_none() && self.can_own_next(unknown, path) {
-                let observed = if is_wanted { &mut wanted } else { &mut unwanted };
-                observed.push(Choice { unknown, observed: true });
+            seen_classes.push(class);
+            if slot.is_some() && writer.is_none() && self.can_write_next(unknown, path) {
+                let group = if is_wanted { &mut wanted } else { &mut unwanted };
+                group.push(Choice { unknown, is_reported: true });
             }
-            if self.is_free(lowest_version(kind, path), path) && self.is_of_use(unknown, path) {
-                silent.push(Choice { unknown, observed: false });
+            if self.is_free(lowest_version(kind, path), path) && self.is_useful(unknown, path) {
+                unreported.push(Choice { unknown, is_reported: false });
             }
         }
-        [silent, wanted, unwanted].concat()
+        [unreported, wanted, unwanted].concat()
     }
 
     /// Whether a later slot or another unknown mutation may need the value of this one.
@@ -377,11 +391,11 @@ impl<'a> Search<'a> {
     }
 
     /// Whether an unknown mutation can have the next version and leaves enough for later slots.
-    fn can_own_next(&self, unknown: usize, path: &Path<'a>) -> bool {
+    fn can_write_next(&self, unknown: usize, path: &Path<'a>) -> bool {
         let OperationKind::Put(value, _) = self.unknown[unknown].kind else { return false };
         let slot = &self.timeline[path.next];
         path.floor < slot.version
-            && !(slot.is_birth && path.state.is_some())
+            && !(slot.is_creation && path.state.is_some())
             && slot.value.map_or_else(|| self.is_spare(value, path), |seen| seen == value)
     }
 
@@ -395,7 +409,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether an unreported version of this mutation could explain anything.
-    fn is_of_use(&self, unknown: usize, path: &Path<'a>) -> bool {
+    fn is_useful(&self, unknown: usize, path: &Path<'a>) -> bool {
         match self.unknown[unknown].kind {
             OperationKind::Delete(_) => path.state.is_some(),
             OperationKind::Put(value, _) => {
@@ -408,8 +422,8 @@ impl<'a> Search<'a> {
     /// Whether another unknown mutation may depend on the value or version of this one.
     fn is_condition_of_another(&self, unknown: usize, path: &Path<'a>) -> bool {
         let OperationKind::Put(value, _) = self.unknown[unknown].kind else { return false };
-        self.unknown.iter().enumerate().any(|(other, needy)| {
-            let Some(condition) = needy.kind.condition() else { return false };
+        self.unknown.iter().enumerate().any(|(other, operation)| {
+            let Some(condition) = operation.kind.condition() else { return false };
             other != unknown
                 && !path.used[other]
                 && match condition {
@@ -425,14 +439,14 @@ impl<'a> Search<'a> {
     fn choose(
         &self,
         path: &mut Path<'a>,
-        Choice { unknown, observed }: Choice,
+        Choice { unknown, is_reported }: Choice,
         taken: &mut Vec<usize>,
     ) {
-        let Unknown { number, kind, .. } = self.unknown[unknown];
+        let UnknownOperation { number, kind, .. } = self.unknown[unknown];
         path.used[unknown] = true;
         path.taken += 1;
         taken.push(number);
-        if observed {
+        if is_reported {
             return self.reach_next(path, kind);
         }
         path.floor = lowest_version(kind, path);
@@ -445,14 +459,14 @@ impl<'a> Search<'a> {
         };
     }
 
-    fn stuck(&self, path: &Path<'a>, taken: &[usize]) -> Stuck {
+    fn dead_end(&self, path: &Path<'a>, taken: &[usize]) -> DeadEnd {
         let mut waiting = path.active.clone();
-        waiting.sort_by_key(|place| self.known[*place].answered);
-        let number = |place: usize| self.known[place].number;
+        waiting.sort_by_key(|index| self.known[*index].completed);
+        let number = |index: usize| self.known[index].number;
         let slot = path.state.and_then(|state| state.slot);
         let readers = slot.map_or(&[][..], |slot| &self.timeline[slot].readers);
-        let awaited = readers.iter().copied().filter(|place| path.callable <= *place);
-        Stuck {
+        let awaited = readers.iter().copied().filter(|index| path.invoked_count <= *index);
+        DeadEnd {
             gave_up: false,
             taken: taken.to_vec(),
             state: path.state.map(|state| (state.value.clone(), self.version(state))),
@@ -470,40 +484,43 @@ fn lowest_version(kind: &OperationKind, path: &Path<'_>) -> u64 {
     path.floor + 1
 }
 
-pub(super) fn observation<'a>(kind: &OperationKind, answer: &'a Answer) -> Observed<'a> {
-    match (kind, answer) {
-        (OperationKind::Put(..), Answer::Put { previous, .. })
-        | (OperationKind::Delete(_), Answer::Deleted { previous, .. }) => {
-            Observed::Changed(previous.map(|version| version.0))
+pub(super) fn observe<'a>(kind: &OperationKind, response: &'a StoreResponse) -> Observation<'a> {
+    match (kind, response) {
+        (OperationKind::Put(..), StoreResponse::Put { previous, .. })
+        | (OperationKind::Delete(_), StoreResponse::Deleted { previous, .. }) => {
+            Observation::Changed(previous.map(|version| version.0))
         }
-        (OperationKind::Put(..) | OperationKind::Delete(_), Answer::Unmet(item))
-        | (OperationKind::Get, Answer::Item(item)) => Observed::Seen(item.as_ref()),
-        _ => Observed::Invalid,
+        (
+            OperationKind::Put(..) | OperationKind::Delete(_),
+            StoreResponse::ConditionFailed(item),
+        )
+        | (OperationKind::Get, StoreResponse::Item(item)) => Observation::Seen(item.as_ref()),
+        _ => Observation::Invalid,
     }
 }
 
-fn timeline<'a>(known: &[(Known<'a>, &'a Answer)]) -> Vec<Slot<'a>> {
+fn timeline<'a>(known: &[(CompletedOperation<'a>, &'a StoreResponse)]) -> Vec<Slot<'a>> {
     let mut slots: BTreeMap<u64, Slot<'_>> = BTreeMap::new();
-    for (place, (known, answer)) in known.iter().enumerate() {
-        match known.observed {
-            Observed::Changed(previous) => {
-                if let Some(version) = super::version_of(answer) {
-                    slots.entry(version).or_default().owner = Some(place);
+    for (index, (operation, response)) in known.iter().enumerate() {
+        match operation.observation {
+            Observation::Changed(previous) => {
+                if let Some(version) = super::version_of(response) {
+                    slots.entry(version).or_default().writer = Some(index);
                 }
                 if let Some(previous) = previous {
                     let slot = slots.entry(previous).or_default();
-                    if let Some(Condition::Value(had)) = known.kind.condition() {
-                        slot.value = slot.value.or(Some(had));
+                    if let Some(Condition::Value(expected)) = operation.kind.condition() {
+                        slot.value = slot.value.or(Some(expected));
                     }
                 }
             }
-            Observed::Seen(Some(item)) => {
-                slots.entry(item.created.0).or_default().is_birth = true;
+            Observation::Seen(Some(item)) => {
+                slots.entry(item.created.0).or_default().is_creation = true;
                 let slot = slots.entry(item.version.0).or_default();
                 slot.value = slot.value.or(Some(&item.value));
-                slot.readers.push(place);
+                slot.readers.push(index);
             }
-            Observed::Seen(None) | Observed::Invalid => (),
+            Observation::Seen(None) | Observation::Invalid => (),
         }
     }
     slots.into_iter().map(|(version, slot)| Slot { version, ..slot }).collect()

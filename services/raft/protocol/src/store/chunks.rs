@@ -1,4 +1,4 @@
-//! Splits a store into parts for files and messages, and assembles a store from them.
+//! Splits a store into chunks for files and messages, and assembles a store from them.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -6,25 +6,25 @@ use std::time::Duration;
 
 use super::history::{self, event_bytes};
 use super::sessions::value_bytes;
-use super::{Event, Item, Key, LeaseId, PART_BYTES, Session, SessionId, Store, take_within};
+use super::{CHUNK_BYTES, Event, Item, Key, LeaseId, Session, SessionId, Store, take_within};
 use crate::{Index, Time};
 
-/// The overhead of an item, lease, session or answer in a part, in bytes.
+/// The overhead of an item, lease, session or response in a chunk, in bytes.
 const OVERHEAD_BYTES: usize = 64;
 
-/// A part of a copy of the store.
+/// A chunk of a copy of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Part {
-    /// The first part: the store's clock, and where its history starts.
+pub enum StoreChunk {
+    /// The first chunk: the store's clock, and where its history starts.
     Head {
         /// The store's time.
         time: Time,
         /// The earliest version from which a watch can start.
         earliest: Index,
     },
-    /// Keys in order, continuing the previous part.
+    /// Keys in order, continuing the previous chunk.
     Items(Vec<(Key, Item)>),
-    /// Leases in order: identity, time to live, deadline.
+    /// Leases in order: id, time to live, deadline.
     Leases(Vec<(LeaseId, Duration, Time)>),
     /// Sessions in order.
     Sessions(Vec<Session>),
@@ -34,7 +34,7 @@ pub enum Part {
 
 /// An iterator over the parts of a store.
 #[derive(Clone, Debug)]
-pub struct Parts {
+pub struct StoreChunks {
     store: Store,
     next: Cursor,
 }
@@ -46,61 +46,61 @@ enum Cursor {
     Leases(Bound<LeaseId>),
     Sessions(Bound<SessionId>),
     History(Bound<history::EventKey>),
-    Nothing,
+    End,
 }
 
-impl Parts {
+impl StoreChunks {
     pub(super) fn new(store: Store) -> Self {
         Self { store, next: Cursor::Head }
     }
 
-    fn items(&mut self, after: Bound<&Key>) -> Option<Part> {
+    fn items(&mut self, after: Bound<&Key>) -> Option<StoreChunk> {
         let size = |(key, item): &(&Key, &Item)| OVERHEAD_BYTES + key.len() + item.value.len();
-        let items = take_part(self.store.items.range(after), size);
+        let items = take_chunk(self.store.items.range(after), size);
         self.next = Cursor::Items(Bound::Excluded(items.last()?.0.clone()));
         let items = items.into_iter().map(|(key, item)| (key.clone(), item.clone()));
-        Some(Part::Items(items.collect()))
+        Some(StoreChunk::Items(items.collect()))
     }
 
-    fn leases(&mut self, after: Bound<&LeaseId>) -> Option<Part> {
-        let leases = take_part(self.store.leases.by_id.range(after), |_| OVERHEAD_BYTES);
+    fn leases(&mut self, after: Bound<&LeaseId>) -> Option<StoreChunk> {
+        let leases = take_chunk(self.store.leases.by_id.range(after), |_| OVERHEAD_BYTES);
         self.next = Cursor::Leases(Bound::Excluded(*leases.last()?.0));
         let leases = leases.into_iter().map(|(id, lease)| (*id, lease.ttl, lease.deadline));
-        Some(Part::Leases(leases.collect()))
+        Some(StoreChunk::Leases(leases.collect()))
     }
 
-    fn sessions(&mut self, after: Bound<&SessionId>) -> Option<Part> {
-        let sessions = take_part(self.store.sessions.by_id.range(after), |(_, session)| {
-            let answers = session.answers.values();
-            OVERHEAD_BYTES + answers.map(|it| OVERHEAD_BYTES + value_bytes(it)).sum::<usize>()
+    fn sessions(&mut self, after: Bound<&SessionId>) -> Option<StoreChunk> {
+        let sessions = take_chunk(self.store.sessions.by_id.range(after), |(_, session)| {
+            let responses = session.responses.values();
+            OVERHEAD_BYTES + responses.map(|it| OVERHEAD_BYTES + value_bytes(it)).sum::<usize>()
         });
         self.next = Cursor::Sessions(Bound::Excluded(*sessions.last()?.0));
         let sessions = sessions.into_iter().map(|(_, session)| Session::clone(session));
-        Some(Part::Sessions(sessions.collect()))
+        Some(StoreChunk::Sessions(sessions.collect()))
     }
 
-    fn history(&mut self, after: Bound<&history::EventKey>) -> Option<Part> {
+    fn history(&mut self, after: Bound<&history::EventKey>) -> Option<StoreChunk> {
         let events = self.store.history.events.range(after);
-        let events = take_part(events, |(_, event)| event_bytes(event));
+        let events = take_chunk(events, |(_, event)| event_bytes(event));
         self.next = Cursor::History(Bound::Excluded(*events.last()?.0));
-        Some(Part::History(events.into_iter().map(|(_, event)| event.clone()).collect()))
+        Some(StoreChunk::History(events.into_iter().map(|(_, event)| event.clone()).collect()))
     }
 }
 
-fn take_part<T>(entries: impl Iterator<Item = T>, size: impl Fn(&T) -> usize) -> Vec<T> {
-    take_within(entries, usize::MAX, PART_BYTES, size).0
+fn take_chunk<T>(entries: impl Iterator<Item = T>, size: impl Fn(&T) -> usize) -> Vec<T> {
+    take_within(entries, usize::MAX, CHUNK_BYTES, size).0
 }
 
-impl Iterator for Parts {
-    type Item = Part;
+impl Iterator for StoreChunks {
+    type Item = StoreChunk;
 
-    fn next(&mut self) -> Option<Part> {
+    fn next(&mut self) -> Option<StoreChunk> {
         loop {
-            let (part, next_kind) = match self.next.clone() {
+            let (chunk, next_kind) = match self.next.clone() {
                 Cursor::Head => {
                     self.next = Cursor::Items(Bound::Unbounded);
                     let earliest = self.store.history.earliest;
-                    return Some(Part::Head { time: self.store.time, earliest });
+                    return Some(StoreChunk::Head { time: self.store.time, earliest });
                 }
                 Cursor::Items(after) => {
                     (self.items(after.as_ref()), Cursor::Leases(Bound::Unbounded))
@@ -111,51 +111,53 @@ impl Iterator for Parts {
                 Cursor::Sessions(after) => {
                     (self.sessions(after.as_ref()), Cursor::History(Bound::Unbounded))
                 }
-                Cursor::History(after) => (self.history(after.as_ref()), Cursor::Nothing),
-                Cursor::Nothing => return None,
+                Cursor::History(after) => (self.history(after.as_ref()), Cursor::End),
+                Cursor::End => return None,
             };
-            if part.is_some() {
-                return part;
+            if chunk.is_some() {
+                return chunk;
             }
             self.next = next_kind;
         }
     }
 }
 
-/// Assembles a store from its parts.
+/// Assembles a store from its chunks.
 ///
-/// It only rejects what would damage the store later. It cannot detect missing parts, so the caller
-/// must know which part is the last. The caller also checks each key, value and answer when it
-/// decodes them.
+/// It only rejects what would damage the store later. It cannot detect missing chunks, so the
+/// caller must know which chunk is the last. The caller also checks each key, value and response
+/// when it decodes them.
 #[derive(Debug, Default)]
-pub struct Assembly {
+pub struct StoreBuilder {
     store: Store,
     has_head: bool,
     /// The leases of the keys, attached at the end because the leases arrive after the keys.
     attached: Vec<(LeaseId, Key)>,
 }
 
-impl Assembly {
-    /// Adds the next part. The assembly is unusable after an error.
+impl StoreBuilder {
+    /// Adds the next chunk. The builder is unusable after an error.
     ///
     /// # Errors
     ///
-    /// Describes why the part is invalid or out of order.
-    pub fn add(&mut self, part: Part) -> Result<(), &'static str> {
-        if self.has_head == matches!(part, Part::Head { .. }) {
-            return Err("the first part must be the only head");
+    /// Describes why the chunk is invalid or out of order.
+    pub fn add(&mut self, chunk: StoreChunk) -> Result<(), &'static str> {
+        if self.has_head == matches!(chunk, StoreChunk::Head { .. }) {
+            return Err("the first chunk must be the only head");
         }
-        match part {
-            Part::Head { time, earliest } => {
+        match chunk {
+            StoreChunk::Head { time, earliest } => {
                 self.has_head = true;
                 self.store.time = time;
                 self.store.history.earliest = earliest;
                 Ok(())
             }
-            Part::Items(items) => items.into_iter().try_for_each(|item| self.add_item(item)),
-            Part::Leases(leases) => leases.into_iter().try_for_each(|lease| self.add_lease(lease)),
-            Part::Sessions(all) => all.into_iter().try_for_each(|it| self.add_session(it)),
-            Part::History(events) => events.into_iter().try_for_each(|it| self.add_event(it)),
+            StoreChunk::Items(items) => items.into_iter().try_for_each(|item| self.add_item(item)),
+            StoreChunk::Leases(leases) => {
+                leases.into_iter().try_for_each(|lease| self.add_lease(lease))
+            }
+            StoreChunk::Sessions(all) => all.into_iter().try_for_each(|it| self.add_session(it)),
+            StoreChunk::History(events) => events.into_iter().try_for_each(|it| self.add_event(it)),
         }
     }
 

@@ -44,10 +44,10 @@ impl Leases {
     pub(super) fn remove(&mut self, id: LeaseId) -> Option<Vec<Key>> {
         let lease = self.by_id.remove(&id)?;
         self.deadlines.remove(&(lease.deadline, id));
-        let least = (id, Key::default());
-        let from_there = self.keys.range(Bound::Included(&least)).map(|(of, ())| of);
-        let of_it = from_there.take_while(|(of, _)| *of == id);
-        let keys: Vec<_> = of_it.map(|(_, key)| key.clone()).collect();
+        let first_key = (id, Key::default());
+        let range = self.keys.range(Bound::Included(&first_key)).map(|(lease_id, ())| lease_id);
+        let attached = range.take_while(|(lease_id, _)| *lease_id == id);
+        let keys: Vec<_> = attached.map(|(_, key)| key.clone()).collect();
         for key in &keys {
             self.keys.remove(&(id, key.clone()));
         }

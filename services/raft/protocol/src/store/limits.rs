@@ -1,8 +1,8 @@
-//! The limits of commands, queries and answers.
+//! The limits of commands, queries and responses.
 
 use super::{Action, Condition, KEY_LIMIT, Key, Query, RANGE_LIMIT, TTL_LIMITS, VALUE_LIMIT};
 
-/// An upper bound for log indexes, and for lease and session identities, which are indexes.
+/// An upper bound for log indexes, and for lease and session ids, which are indexes.
 const INDEX_LIMIT: u64 = 1 << 63;
 
 /// The name of an invalid field, and the reason.
@@ -12,7 +12,7 @@ const EMPTY_KEY: &str = "must have at least one byte";
 const LONG_KEY: &str = "must have at most 4,096 bytes";
 const LONG_VALUE: &str = "must have at most 1,048,576 bytes";
 
-/// Checks an action against the limits. PendingRequests must do this before they propose it.
+/// Checks an action against the limits. Callers must do this before they propose it.
 ///
 /// # Errors
 ///
@@ -30,8 +30,8 @@ pub fn check(action: &Action) -> Result<(), FieldError> {
             check_condition(condition)
         }
         Action::Grant(ttl) => {
-            let (least, most) = TTL_LIMITS;
-            let outside = *ttl < least || most < *ttl;
+            let (min, max) = TTL_LIMITS;
+            let outside = *ttl < min || max < *ttl;
             reject_if(outside, ("ttl_ms", "must be between 100 and 86,400,000"))
         }
         Action::KeepAlive(lease) | Action::Revoke(lease) => check_index("lease", lease.0),
@@ -76,8 +76,8 @@ fn check_index(field: &'static str, index: u64) -> Result<(), FieldError> {
     reject_if(INDEX_LIMIT <= index, (field, "is too large"))
 }
 
-fn reject_if<E>(wrong: bool, error: E) -> Result<(), E> {
-    if wrong { Err(error) } else { Ok(()) }
+fn reject_if<E>(is_invalid: bool, error: E) -> Result<(), E> {
+    if is_invalid { Err(error) } else { Ok(()) }
 }
 
 /// Takes at least one entry, even if it exceeds `bytes`. Also returns whether more follow.

@@ -64,13 +64,13 @@ impl<K: Ord + Clone, V: Clone> Pages<K, V> {
             return None;
         }
         // Keys inserted in order fill their pages, instead of leaving them half empty.
-        let cut = if position == PAGE_LIMIT { PAGE_LIMIT } else { PAGE_LIMIT / 2 };
-        let mut upper = entries.split_off(cut);
+        let split_at = if position == PAGE_LIMIT { PAGE_LIMIT } else { PAGE_LIMIT / 2 };
+        let mut upper = entries.split_off(split_at);
         entries.shrink_to_fit();
-        if position < cut {
+        if position < split_at {
             insert_at(entries, position, (key, value));
         } else {
-            insert_at(&mut upper, position - cut, (key, value));
+            insert_at(&mut upper, position - split_at, (key, value));
         }
         let from = upper[0].0.clone();
         pages.insert(number + 1, Page { from, entries: Arc::new(upper) });
@@ -110,9 +110,10 @@ impl<K: Ord + Clone, V: Clone> Pages<K, V> {
             Bound::Excluded(key) => self.first_beyond(key, |candidate| key < candidate),
         };
         let mut pages = self.pages.get(number..).unwrap_or_default().iter();
-        let begun = pages.next().and_then(|page| page.entries.get(position..)).unwrap_or_default();
+        let first_page =
+            pages.next().and_then(|page| page.entries.get(position..)).unwrap_or_default();
         let rest = pages.flat_map(|page| page.entries.iter());
-        begun.iter().chain(rest).map(|(key, value)| (key, value))
+        first_page.iter().chain(rest).map(|(key, value)| (key, value))
     }
 
     fn find(&self, key: &K) -> Option<(usize, usize)> {

@@ -1,40 +1,40 @@
 //! Sessions, which prevent a retried command from running twice (dissertation, 6.3).
 //!
-//! A client numbers its commands and acknowledges the answers it has received. The store keeps the
-//! later answers, so that a retry returns the first answer. Two limits apply: old answers are
-//! dropped if the client does not acknowledge them, and idle sessions expire. A later retry then
-//! fails without an effect.
+//! A client numbers its commands and acknowledges the responses it has received. The store keeps
+//! the later responses, so that a retry returns the first response. Two limits apply: old responses
+//! are dropped if the client does not acknowledge them, and idle sessions expire. A later retry
+//! then fails without an effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::pages::Pages;
 use super::{
-    ANSWER_BYTES_LIMIT, ANSWERS_LIMIT, Answer, Ordinal, SESSION_TIMEOUT, SESSIONS_BYTES_LIMIT,
-    SESSIONS_LIMIT, SessionId,
+    RESPONSE_BYTES_LIMIT, RESPONSES_LIMIT, SESSION_TIMEOUT, SESSIONS_BYTES_LIMIT, SESSIONS_LIMIT,
+    SessionId, SessionSequence, StoreResponse,
 };
 use crate::Time;
 
 /// The state of one client's session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Session {
-    /// Its identity.
+    /// The id of the session.
     pub id: SessionId,
     /// When it was last used, by the store's clock.
     pub used: Time,
-    /// The answers up to and including this number were dropped.
-    pub forgotten: u64,
-    /// The answers by command number.
-    pub answers: BTreeMap<u64, Answer>,
+    /// The responses up to and including this sequence number were discarded.
+    pub discarded: u64,
+    /// The responses by sequence number.
+    pub responses: BTreeMap<u64, StoreResponse>,
 }
 
 impl Session {
-    /// Returns the size of the dropped answers, in bytes.
+    /// Returns the size of the dropped responses, in bytes.
     fn discard_through(&mut self, through: u64) -> usize {
-        self.forgotten = self.forgotten.max(through);
+        self.discarded = self.discarded.max(through);
         let mut freed = 0;
-        while let Some(first) = self.answers.first_entry()
-            && *first.key() <= self.forgotten
+        while let Some(first) = self.responses.first_entry()
+            && *first.key() <= self.discarded
         {
             freed += value_bytes(&first.remove());
         }
@@ -42,24 +42,24 @@ impl Session {
     }
 
     fn bytes(&self) -> usize {
-        self.answers.values().map(value_bytes).sum()
+        self.responses.values().map(value_bytes).sum()
     }
 
-    fn record_answer(&mut self, sequence: u64, answer: Answer) {
-        self.answers.insert(sequence, answer);
+    fn record_response(&mut self, sequence: u64, response: StoreResponse) {
+        self.responses.insert(sequence, response);
         let mut bytes = self.bytes();
-        while ANSWERS_LIMIT < self.answers.len()
-            || (1 < self.answers.len() && ANSWER_BYTES_LIMIT < bytes)
+        while RESPONSES_LIMIT < self.responses.len()
+            || (1 < self.responses.len() && RESPONSE_BYTES_LIMIT < bytes)
         {
-            let (sequence, answer) = self.answers.pop_first().expect("it is not empty");
-            bytes -= value_bytes(&answer);
-            self.forgotten = self.forgotten.max(sequence);
+            let (sequence, response) = self.responses.pop_first().expect("it is not empty");
+            bytes -= value_bytes(&response);
+            self.discarded = self.discarded.max(sequence);
         }
     }
 }
 
-pub(super) fn value_bytes(answer: &Answer) -> usize {
-    if let Answer::Unmet(Some(item)) = answer { item.value.len() } else { 0 }
+pub(super) fn value_bytes(response: &StoreResponse) -> usize {
+    if let StoreResponse::ConditionFailed(Some(item)) = response { item.value.len() } else { 0 }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -67,7 +67,7 @@ pub(super) struct Sessions {
     pub(super) by_id: Pages<SessionId, Arc<Session>>,
     /// The sessions by when they were last used.
     idle: Pages<(Time, SessionId), ()>,
-    /// The size of the values in all answers, in bytes.
+    /// The size of the values in all responses, in bytes.
     bytes: usize,
 }
 
@@ -79,7 +79,7 @@ impl Sessions {
         {
             self.close(longest_idle);
         }
-        self.insert(Session { id, used: time, forgotten: 0, answers: BTreeMap::new() });
+        self.insert(Session { id, used: time, discarded: 0, responses: BTreeMap::new() });
     }
 
     pub(super) fn insert(&mut self, session: Session) {
@@ -108,10 +108,16 @@ impl Sessions {
         self.idle.first().map(|((used, _), ())| used.after(SESSION_TIMEOUT))
     }
 
-    /// Returns an answer if the command must not run, for example because it ran before.
-    pub(super) fn check_repeat(&mut self, ordinal: Ordinal, time: Time) -> Option<Answer> {
-        let Ordinal { session: id, sequence, acknowledged } = ordinal;
-        let Some(session) = self.by_id.get_mut(&id) else { return Some(Answer::NoSession(id)) };
+    /// Returns a response if the command must not run, for example because it ran before.
+    pub(super) fn check_duplicate(
+        &mut self,
+        session_sequence: SessionSequence,
+        time: Time,
+    ) -> Option<StoreResponse> {
+        let SessionSequence { session: id, sequence, acknowledged } = session_sequence;
+        let Some(session) = self.by_id.get_mut(&id) else {
+            return Some(StoreResponse::NoSession(id));
+        };
         let session = Arc::make_mut(session);
         if session.used != time {
             self.idle.remove(&(session.used, id));
@@ -119,26 +125,30 @@ impl Sessions {
             session.used = time;
         }
         self.bytes -= session.discard_through(acknowledged);
-        if sequence <= session.forgotten {
-            return Some(Answer::Forgotten);
+        if sequence <= session.discarded {
+            return Some(StoreResponse::ResponseDiscarded);
         }
-        session.answers.get(&sequence).cloned()
+        session.responses.get(&sequence).cloned()
     }
 
-    /// Stores an answer. Closes the sessions idle for longest if all answers exceed their limit.
-    pub(super) fn record_answer(&mut self, ordinal: Ordinal, answer: &Answer) {
-        let Some(session) = self.by_id.get_mut(&ordinal.session) else { return };
+    /// Stores a response. Closes the sessions idle for longest if all responses exceed their limit.
+    pub(super) fn record_response(
+        &mut self,
+        session_sequence: SessionSequence,
+        response: &StoreResponse,
+    ) {
+        let Some(session) = self.by_id.get_mut(&session_sequence.session) else { return };
         let session = Arc::make_mut(session);
-        if value_bytes(answer) == 0 && session.answers.len() < ANSWERS_LIMIT {
-            session.answers.insert(ordinal.sequence, answer.clone());
+        if value_bytes(response) == 0 && session.responses.len() < RESPONSES_LIMIT {
+            session.responses.insert(session_sequence.sequence, response.clone());
             return;
         }
         let before = session.bytes();
-        session.record_answer(ordinal.sequence, answer.clone());
+        session.record_response(session_sequence.sequence, response.clone());
         self.bytes = self.bytes - before + session.bytes();
         while SESSIONS_BYTES_LIMIT < self.bytes
             && let Some(longest_idle) = self.longest_idle()
-            && longest_idle != ordinal.session
+            && longest_idle != session_sequence.session
         {
             self.close(longest_idle);
         }

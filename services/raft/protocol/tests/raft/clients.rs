@@ -2,17 +2,18 @@
 //!
 //! Each client has one pending request. It retries a command without a session only if the server
 //! reported that it had no effect. It retries a command of a session with the same number until it
-//! receives the answer. Every value is written once.
+//! receives the response. Every value is written once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::{NodeId, RequestId, Trace};
-use raft_protocol::linear::{History, OperationId};
+use raft_protocol::linearizability::{History, OperationId};
 use raft_protocol::store::{
-    Action, Answer, Command, Condition, Item, Key, LeaseId, Ordinal, Query, SessionId, Value,
+    Action, Command, Condition, Item, Key, LeaseId, Query, SessionId, SessionSequence,
+    StoreResponse, Value,
 };
-use raft_protocol::{Refusal, Request, Route};
+use raft_protocol::{Error, Request, Route};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -20,7 +21,7 @@ use crate::{EventCounts, ms};
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 const KEYS: u64 = 4;
-const MAX_TRIES: u32 = 12;
+const MAX_ATTEMPTS: u32 = 12;
 
 /// The kind of a pending request, and its operations in the history.
 #[derive(Clone, Debug)]
@@ -41,14 +42,14 @@ struct RetriedCommand {
     command: Command,
     id: OperationId,
     key: Key,
-    tries: u32,
+    attempts: u32,
 }
 
 #[derive(Debug)]
 struct Client {
     name: u64,
     due: Duration,
-    open: Option<RequestId>,
+    pending: Option<RequestId>,
     /// The server it usually sends requests to.
     preferred_node: NodeId,
     session: Option<(SessionId, u64)>,
@@ -75,7 +76,7 @@ pub(crate) struct Lease {
 #[derive(Debug)]
 pub(crate) struct Clients {
     clients: Vec<Client>,
-    pub(crate) open: BTreeMap<RequestId, PendingRequest>,
+    pub(crate) pending: BTreeMap<RequestId, PendingRequest>,
     pub(crate) history: History,
     pub(crate) leases: BTreeMap<LeaseId, Lease>,
     value_size: usize,
@@ -93,7 +94,7 @@ impl Clients {
         let clients = (0..count).map(|name| Client {
             name,
             due: ms(random.random_range(0..600)),
-            open: None,
+            pending: None,
             preferred_node: nodes[random.random_range(0..nodes.len())],
             session: None,
             retried: None,
@@ -102,7 +103,7 @@ impl Clients {
         });
         Self {
             clients: clients.collect(),
-            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
             history: History::default(),
             leases: BTreeMap::new(),
             value_size,
@@ -123,7 +124,7 @@ impl Clients {
         nodes: &[NodeId],
         random: &mut StdRng,
     ) -> Option<(NodeId, RequestId, Request)> {
-        let ready = |client: &Client| client.open.is_none() && client.due <= now;
+        let ready = |client: &Client| client.pending.is_none() && client.due <= now;
         let number = self.clients.iter().position(ready)?;
         let other = random.random_bool(0.3);
         let client = &mut self.clients[number];
@@ -131,22 +132,22 @@ impl Clients {
             client.preferred_node = nodes[random.random_range(0..nodes.len())];
         }
         let node = client.preferred_node;
-        let route = if random.random_bool(0.75) { Route::Forward } else { Route::Here };
+        let route = if random.random_bool(0.75) { Route::Forward } else { Route::Redirect };
         let request_id = self.request_id();
         let (kind, request) = match &mut self.clients[number].retried {
             Some(retried) => {
-                retried.tries += 1;
+                retried.attempts += 1;
                 self.counts.add("retried commands", 1);
                 (Kind::InSession, Request::Propose(request_id, retried.command.clone(), route))
             }
-            None => self.random_request(number, now, (request_id, route), random),
+            None => self.random_request(number, now, request_id, route, random),
         };
-        self.clients[number].open = Some(request_id);
-        self.open.insert(request_id, PendingRequest { client: number, node, since: now, kind });
+        self.clients[number].pending = Some(request_id);
+        self.pending.insert(request_id, PendingRequest { client: number, node, since: now, kind });
         Some((node, request_id, request))
     }
 
-    /// Returns a put and a read that a healthy server must answer.
+    /// Returns a put and a read that a healthy server must serve.
     pub(crate) fn probe_requests(
         &mut self,
         now: Duration,
@@ -156,15 +157,15 @@ impl Clients {
         let (put, read) = (self.request_id(), self.request_id());
         let (value, condition) = (self.value(), Condition::Always);
         let action = Action::Put { key: key.clone(), value, lease: None, condition };
-        let id = self.history.act(name, now, action.clone());
+        let id = self.history.write(name, now, action.clone());
         let requests = [
             (put, Request::Propose(put, action.into(), Route::Forward)),
             (read, Request::Read(read, Query::Get(key.clone()), Route::Forward)),
         ];
         let kind = Kind::SingleKey(id, key.clone());
-        self.open.insert(put, PendingRequest { client: 0, node, since: now, kind });
+        self.pending.insert(put, PendingRequest { client: 0, node, since: now, kind });
         let kind = Kind::Get(self.history.get(name, now, key.clone()), key);
-        self.open.insert(read, PendingRequest { client: 0, node, since: now, kind });
+        self.pending.insert(read, PendingRequest { client: 0, node, since: now, kind });
         requests
     }
 
@@ -172,7 +173,8 @@ impl Clients {
         &mut self,
         number: usize,
         now: Duration,
-        (request_id, route): (RequestId, Route),
+        request_id: RequestId,
+        route: Route,
         random: &mut StdRng,
     ) -> (Kind, Request) {
         let name = self.clients[number].name;
@@ -185,7 +187,7 @@ impl Clients {
             }
             30..65 => {
                 let (key, action) = self.action(number, random);
-                let id = self.history.act(name, now, action.clone());
+                let id = self.history.write(name, now, action.clone());
                 (Kind::SingleKey(id, key), propose(action))
             }
             65..70 => {
@@ -197,12 +199,12 @@ impl Clients {
                 let query = Query::Range { prefix: b"k"[..].into(), after: None, limit: 100 };
                 (kind, Request::Read(request_id, query, route))
             }
-            70..85 => self.random_session_command(number, now, (request_id, route), random),
+            70..85 => self.random_session_command(number, now, request_id, route, random),
             85..98 => {
                 let (kind, action) = self.random_lease_request(number, random);
                 (kind, propose(action))
             }
-            98.. => (Kind::Unchecked, Request::Peek(request_id, Query::Get(key(0)))),
+            98.. => (Kind::Unchecked, Request::StaleRead(request_id, Query::Get(key(0)))),
         }
     }
 
@@ -210,7 +212,8 @@ impl Clients {
         &mut self,
         number: usize,
         now: Duration,
-        (request_id, route): (RequestId, Route),
+        request_id: RequestId,
+        route: Route,
         random: &mut StdRng,
     ) -> (Kind, Request) {
         let name = self.clients[number].name;
@@ -221,10 +224,11 @@ impl Clients {
         let (key, action) = self.action(number, random);
         let sequence = sequence + 1;
         self.clients[number].session = Some((session, sequence));
-        let ordinal = Ordinal { session, sequence, acknowledged: sequence - 1 };
-        let id = self.history.act(name, now, action.clone());
-        let command = Command { ordinal: Some(ordinal), action, trace: Trace::default() };
-        let retried = RetriedCommand { command: command.clone(), id, key, tries: 1 };
+        let session_sequence = SessionSequence { session, sequence, acknowledged: sequence - 1 };
+        let id = self.history.write(name, now, action.clone());
+        let command =
+            Command { session_sequence: Some(session_sequence), action, trace: Trace::default() };
+        let retried = RetriedCommand { command: command.clone(), id, key, attempts: 1 };
         self.clients[number].retried = Some(retried);
         (Kind::InSession, Request::Propose(request_id, command, route))
     }
@@ -279,47 +283,62 @@ impl Clients {
         (key.clone(), Action::Put { key, value, lease: None, condition })
     }
 
-    pub(crate) fn on_answer(&mut self, request_id: RequestId, now: Duration, answer: Answer) {
-        let Some(open) = self.open.remove(&request_id) else { return };
-        self.counts.add("answers", 1);
-        let client = &mut self.clients[open.client];
-        (client.open, client.due) = (None, now + ms(5));
-        match open.kind {
+    pub(crate) fn on_response(
+        &mut self,
+        request_id: RequestId,
+        now: Duration,
+        response: StoreResponse,
+    ) {
+        let Some(pending) = self.pending.remove(&request_id) else { return };
+        self.counts.add("responses", 1);
+        let client = &mut self.clients[pending.client];
+        (client.pending, client.due) = (None, now + ms(5));
+        match pending.kind {
             Kind::Get(id, key) | Kind::SingleKey(id, key) => {
-                self.record_answer(open.client, (id, key), now, answer);
+                self.record_response(pending.client, (id, key), now, response);
             }
             Kind::Range(gets) => {
-                let Answer::Items(items, more) = answer else { panic!("{answer:?} to a range") };
+                let StoreResponse::Items(items, more) = response else {
+                    panic!("{response:?} to a range")
+                };
                 assert!(items.is_sorted_by(|(one, _), (other, _)| one < other) && !more);
                 let items = items.into_iter().collect::<BTreeMap<_, _>>();
                 for (key, id) in gets {
                     let item = items.get(&key).cloned();
-                    self.history.answer(id, now, Answer::Item(item));
+                    self.history.complete(id, now, StoreResponse::Item(item));
                 }
             }
             Kind::InSession => {
-                let retried = client.retried.take().expect("it is kept until the answer");
-                if let Answer::NoSession(_) = answer {
+                let retried = client.retried.take().expect("it is kept until the response");
+                if let StoreResponse::NoSession(_) = response {
                     client.session = None;
                 } else {
-                    assert_ne!(answer, Answer::Forgotten, "a command was taken for an old one");
-                    self.record_answer(open.client, (retried.id, retried.key), now, answer);
+                    assert_ne!(
+                        response,
+                        StoreResponse::ResponseDiscarded,
+                        "the response of a pending command was discarded"
+                    );
+                    self.record_response(pending.client, (retried.id, retried.key), now, response);
                 }
             }
             Kind::OpenSession => {
-                let Answer::Opened(session) = answer else { panic!("{answer:?} to an opening") };
+                let StoreResponse::Opened(session) = response else {
+                    panic!("{response:?} to an opening")
+                };
                 client.session = Some((session, 0));
             }
             Kind::Grant(requested) => {
-                let Answer::Granted(id, ttl) = answer else { panic!("{answer:?} to a grant") };
+                let StoreResponse::Granted(id, ttl) = response else {
+                    panic!("{response:?} to a grant")
+                };
                 assert_eq!(requested, ttl);
                 client.lease = Some(id);
-                self.leases.insert(id, Lease { ttl, since: open.since });
+                self.leases.insert(id, Lease { ttl, since: pending.since });
             }
-            Kind::KeepAlive(lease) if matches!(answer, Answer::KeptAlive(..)) => {
+            Kind::KeepAlive(lease) if matches!(response, StoreResponse::KeptAlive(..)) => {
                 self.counts.add("renewed leases", 1);
                 if let Some(lease) = self.leases.get_mut(&lease) {
-                    lease.since = open.since;
+                    lease.since = pending.since;
                 }
             }
             Kind::KeepAlive(_) => client.lease = None,
@@ -327,45 +346,47 @@ impl Clients {
         }
     }
 
-    fn record_answer(
+    fn record_response(
         &mut self,
         client: usize,
         (id, key): (OperationId, Key),
         now: Duration,
-        answer: Answer,
+        response: StoreResponse,
     ) {
-        if let Answer::Item(Some(item)) | Answer::Unmet(Some(item)) = &answer {
+        if let StoreResponse::Item(Some(item)) | StoreResponse::ConditionFailed(Some(item)) =
+            &response
+        {
             self.clients[client].seen.insert(key, item.clone());
         }
-        self.history.answer(id, now, answer);
+        self.history.complete(id, now, response);
     }
 
-    pub(crate) fn on_rejected(&mut self, request_id: RequestId, now: Duration, refusal: &Refusal) {
-        if let Refusal::Invalid(field, problem) = refusal {
+    pub(crate) fn on_error(&mut self, request_id: RequestId, now: Duration, error: &Error) {
+        if let Error::Invalid(field, problem) = error {
             panic!("{field}: {problem}");
         }
-        let had_no_effect = *refusal != Refusal::Unknown;
-        if let Refusal::NotLeader(Some(leader)) = refusal
-            && let Some(open) = self.open.get(&request_id)
+        let had_no_effect = *error != Error::Unknown;
+        if let Error::NotLeader(Some(leader)) = error
+            && let Some(pending) = self.pending.get(&request_id)
         {
-            self.clients[open.client].preferred_node = *leader;
+            self.clients[pending.client].preferred_node = *leader;
         }
         self.counts.add("rejected requests", u64::from(had_no_effect));
-        self.counts.add("overwritten commands", u64::from(*refusal == Refusal::Overwritten));
+        self.counts.add("overwritten commands", u64::from(*error == Error::Overwritten));
         self.counts.add("unknown outcomes", u64::from(!had_no_effect));
         self.end(request_id, now, had_no_effect);
     }
 
     fn end(&mut self, request_id: RequestId, now: Duration, had_no_effect: bool) {
-        let Some(open) = self.open.remove(&request_id) else { return };
-        let client = &mut self.clients[open.client];
-        (client.open, client.due) = (None, now + ms(20));
-        match open.kind {
-            Kind::Get(id, _) => self.history.refuse(id),
-            Kind::SingleKey(id, _) if had_no_effect => self.history.refuse(id),
-            Kind::Range(gets) => gets.into_iter().for_each(|(_, id)| self.history.refuse(id)),
+        let Some(pending) = self.pending.remove(&request_id) else { return };
+        let client = &mut self.clients[pending.client];
+        (client.pending, client.due) = (None, now + ms(20));
+        match pending.kind {
+            Kind::Get(id, _) => self.history.reject(id),
+            Kind::SingleKey(id, _) if had_no_effect => self.history.reject(id),
+            Kind::Range(gets) => gets.into_iter().for_each(|(_, id)| self.history.reject(id)),
             Kind::InSession => {
-                if client.retried.as_ref().is_some_and(|retried| MAX_TRIES < retried.tries) {
+                if client.retried.as_ref().is_some_and(|retried| MAX_ATTEMPTS < retried.attempts) {
                     // The client gives up and opens a new session.
                     (client.retried, client.session) = (None, None);
                 }
@@ -380,7 +401,7 @@ impl Clients {
 
     /// A server crashed, so its clients lose their connections.
     pub(crate) fn on_crash(&mut self, node: NodeId, now: Duration) {
-        let lost = self.open.iter().filter(|(_, open)| open.node == node);
+        let lost = self.pending.iter().filter(|(_, pending)| pending.node == node);
         for request_id in lost.map(|(request_id, _)| *request_id).collect::<Vec<_>>() {
             self.end(request_id, now, false);
         }
@@ -388,8 +409,10 @@ impl Clients {
 
     /// Times out old requests, and returns them so that the servers can cancel them.
     pub(crate) fn time_out_requests(&mut self, now: Duration) -> Vec<(NodeId, RequestId)> {
-        let late = self.open.iter().filter(|(_, open)| open.since + REQUEST_TIMEOUT <= now);
-        let late = late.map(|(request_id, open)| (open.node, *request_id)).collect::<Vec<_>>();
+        let late =
+            self.pending.iter().filter(|(_, pending)| pending.since + REQUEST_TIMEOUT <= now);
+        let late =
+            late.map(|(request_id, pending)| (pending.node, *request_id)).collect::<Vec<_>>();
         for (_, request_id) in &late {
             self.counts.add("timeouts", 1);
             self.end(*request_id, now, false);

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use protocol::NodeId;
-use raft_protocol::store::{Answer, Event, Item, LeaseId, Query, Store};
+use raft_protocol::store::{Event, Item, LeaseId, Query, Store, StoreResponse};
 use raft_protocol::{
-    Config, Entry, Index, Notification, Occurrence, Payload, Record, Snapshot, Stats, Term,
+    Config, Entry, EntryId, Index, Notification, Payload, Record, ServerEvent, Snapshot, Stats,
+    Term,
 };
 use simulator::{Simulator, Step};
 
@@ -42,16 +43,16 @@ type DurableEntries = BTreeMap<(Index, Term), (Arc<Entry>, Term)>;
 struct Committed {
     term: Term,
     /// The lowest term in which a server knew the entry to be committed.
-    by: Term,
+    commit_term: Term,
 }
 
 /// The durable state of one server, and how far it has reported.
 #[derive(Debug, Default)]
 struct ServerState {
     records: usize,
-    ballot: (Term, Option<NodeId>),
+    hard_state: (Term, Option<NodeId>),
     /// The last entry of the installed snapshot, and the terms of the entries after it.
-    base: (Index, Term),
+    base: EntryId,
     terms: BTreeMap<Index, Term>,
     /// Identifies the current run of the server.
     run_id: u64,
@@ -61,12 +62,16 @@ struct ServerState {
 }
 
 impl ServerState {
-    fn last(&self) -> (Index, Term) {
-        self.terms.last_key_value().map_or(self.base, |(index, term)| (*index, *term))
+    fn last(&self) -> EntryId {
+        self.terms.last_key_value().map_or(self.base, |(&index, &term)| EntryId { index, term })
     }
 
     fn term(&self, index: Index) -> Option<Term> {
-        if index == self.base.0 { Some(self.base.1) } else { self.terms.get(&index).copied() }
+        if index == self.base.index {
+            Some(self.base.term)
+        } else {
+            self.terms.get(&index).copied()
+        }
     }
 }
 
@@ -106,12 +111,12 @@ impl InvariantChecker {
         }
         for report in &step.notifications {
             if let Report::Notification(notification) = report {
-                self.check_notice(simulator, node, notification);
+                self.check_notification(simulator, node, notification);
             }
         }
         for report in &step.notifications {
             if let Report::Applied(to, term) = report {
-                self.check_applied(simulator, node, (*to, *term));
+                self.check_applied(simulator, node, *to, *term);
             }
         }
         if let Some(stats) = stats {
@@ -139,7 +144,7 @@ impl InvariantChecker {
             (observer.run_id, stats.applied, stats.applied);
         if self.committed.len() as u64 <= stats.applied.0 {
             // It crashed after it wrote the snapshot and before it reported the applied entries.
-            self.check_applied(simulator, node, (stats.applied, stats.term));
+            self.check_applied(simulator, node, stats.applied, stats.term);
         }
     }
 
@@ -149,12 +154,12 @@ impl InvariantChecker {
         server.records = records.len();
         for record in &records[fresh..] {
             match record {
-                Record::Ballot(term, vote) => self.check_vote(node, (*term, *vote)),
+                Record::HardState(term, vote) => self.check_vote(node, *term, *vote),
                 Record::Append(entries) => self.check_entries(node, entries),
                 Record::Compact(snapshot) => {
                     self.counts.add("snapshots", 1);
-                    let own = self.servers[&node].term(snapshot.last.0);
-                    assert_eq!(own, Some(snapshot.last.1), "{node} has what it compacts");
+                    let own = self.servers[&node].term(snapshot.last.index);
+                    assert_eq!(own, Some(snapshot.last.term), "{node} has what it compacts");
                 }
                 Record::Install(snapshot) => self.check_snapshot(node, snapshot),
             }
@@ -162,37 +167,40 @@ impl InvariantChecker {
     }
 
     /// A server's term never decreases, and it votes at most once per term, even across crashes.
-    fn check_vote(&mut self, node: NodeId, (term, vote): (Term, Option<NodeId>)) {
+    fn check_vote(&mut self, node: NodeId, term: Term, vote: Option<NodeId>) {
         let server = self.servers.entry(node).or_default();
-        let (last_term, last_vote) = server.ballot;
+        let (last_term, last_vote) = server.hard_state;
         assert!(last_term <= term, "{node} goes back from {last_term:?} to {term:?}");
         if term == last_term && last_vote.is_some() {
             assert_eq!(vote, last_vote, "{node} votes once in {term:?}");
         }
-        server.ballot = (term, vote);
+        server.hard_state = (term, vote);
         self.votes.extend(vote.map(|vote| (node, term, vote)));
     }
 
     fn check_entries(&mut self, node: NodeId, entries: &[Arc<Entry>]) {
         let server = self.servers.entry(node).or_default();
-        let first = entries.first().expect("an empty record says nothing").index;
-        assert!(server.base.0 < first && first <= server.last().0.next(), "{node} leaves a gap");
+        let first = entries.first().expect("a record has entries").index;
+        assert!(
+            server.base.index < first && first <= server.last().index.next(),
+            "{node} leaves a gap"
+        );
         for (index, term) in server.terms.split_off(&first) {
             self.counts.add("overwritten entries", 1);
             self.dropped.insert((index, term));
             let is_committed = self.committed.get(&index).is_some_and(|it| it.term == term);
             assert!(!is_committed, "{node} loses {index:?}@{term:?}, which is committed");
-            let own = self.leaders.get(&term) == Some(&node) && server.ballot.0 == term;
+            let own = self.leaders.get(&term) == Some(&node) && server.hard_state.0 == term;
             assert!(!own, "{node} leads in {term:?} and overwrites its own entry");
         }
         for entry in entries {
-            let (last, before) = server.last();
+            let EntryId { index: last, term: before } = server.last();
             assert_eq!(entry.index, last.next(), "{node} leaves a gap");
             // Log matching: an index and a term identify one entry and its predecessor.
             let known = self.entries.entry((entry.index, entry.term));
             let (known, known_before) = known.or_insert_with(|| (entry.clone(), before));
             let same = Arc::ptr_eq(known, entry) || known == entry;
-            assert!(same, "{known:?} and {entry:?} have the same place and term");
+            assert!(same, "{known:?} and {entry:?} have the same index and term");
             assert_eq!(*known_before, before, "{entry:?} follows one entry");
             // Skips the leader's own record, because it may crash before it reports its applied
             // entries.
@@ -205,44 +213,48 @@ impl InvariantChecker {
     }
 
     fn check_snapshot(&mut self, node: NodeId, snapshot: &Snapshot) {
-        let (index, term) = snapshot.last;
+        let EntryId { index, term } = snapshot.last;
         self.counts.add("installed snapshots", 1);
         let committed = self.committed.get(&index).map(|committed| committed.term);
-        assert_eq!(committed, Some(term), "a snapshot of {index:?} is of what is committed");
+        assert_eq!(
+            committed,
+            Some(term),
+            "a snapshot of {index:?} contains only committed entries"
+        );
         let server = self.servers.entry(node).or_default();
         let continues = server.term(index) == Some(term);
         let after = server.terms.split_off(&index.next());
         server.terms = if continues { after } else { BTreeMap::new() };
-        server.base = (index, term);
+        server.base = snapshot.last;
     }
 
-    fn check_notice(
+    fn check_notification(
         &mut self,
         simulator: &Simulator<ObservedRaft>,
         node: NodeId,
         notification: &Notification,
     ) {
         match notification {
-            Notification::Occurred(Occurrence::Won(term)) => {
+            Notification::Event(ServerEvent::BecameLeader(term)) => {
                 self.counts.add("elections", 1);
                 let leader = *self.leaders.entry(*term).or_insert(node);
                 assert_eq!(leader, node, "{term:?} has one leader");
                 self.check_leader_completeness(simulator, node, *term);
             }
-            Notification::Occurred(Occurrence::Installed(index)) => {
+            Notification::Event(ServerEvent::SnapshotInstalled(index)) => {
                 let server = self.servers.entry(node).or_default();
                 (server.applied, server.reported) = (*index, *index);
             }
-            Notification::Changed(events) => self.check_events(node, events),
-            Notification::Occurred(_)
-            | Notification::Answered(..)
-            | Notification::Refused(..)
+            Notification::KeysChanged(events) => self.check_events(node, events),
+            Notification::Event(_)
+            | Notification::Response(..)
+            | Notification::Failed(..)
             | Notification::Done(_)
-            | Notification::Logged(..)
-            | Notification::Committed(_)
+            | Notification::CommandAppended(..)
+            | Notification::CommandCommitted(_)
             | Notification::History(..)
-            | Notification::Configured(_)
-            | Notification::Settled(_) => (),
+            | Notification::ConfigurationChanged(_)
+            | Notification::ConfigurationCommitted(_) => (),
         }
     }
 
@@ -255,11 +267,11 @@ impl InvariantChecker {
     ) {
         let Some(ObservedRaft { raft, .. }) = simulator.node(node) else { return };
         let stats = raft.stats();
-        if !stats.leads || stats.term != term {
+        if !stats.is_leader || stats.term != term {
             return;
         }
         for (index, committed) in self.committed.range(stats.first..) {
-            if committed.by < term {
+            if committed.commit_term < term {
                 let own = raft.entry(*index).map(|entry| entry.term);
                 assert_eq!(own, Some(committed.term), "{node} leads {term:?} without {index:?}");
             }
@@ -268,7 +280,7 @@ impl InvariantChecker {
 
     /// Checks that all servers report the same changes, in order and without gaps.
     fn check_events(&mut self, node: NodeId, events: &[Arc<Event>]) {
-        let version = events.first().expect("a change changes something").version;
+        let version = events.first().expect("a change has events").version;
         assert!(events.iter().all(|event| event.version == version), "one entry's events");
         let server = self.servers.entry(node).or_default();
         assert!(server.reported < version, "{node} reports {version:?} twice");
@@ -297,12 +309,13 @@ impl InvariantChecker {
         &mut self,
         simulator: &Simulator<ObservedRaft>,
         node: NodeId,
-        (to, term): (Index, Term),
+        to: Index,
+        term: Term,
     ) {
         let server = self.servers.entry(node).or_default();
         // A crash may leave a snapshot of entries whose application was never reported.
         let known = Index(self.committed.len() as u64);
-        let from = server.applied.min(known).max(server.base.0).next();
+        let from = server.applied.min(known).max(server.base.index).next();
         assert!(from <= known.next(), "a snapshot of unapplied entries");
         server.applied = server.applied.max(to);
         for index in (from.0..=to.0).map(Index) {
@@ -311,24 +324,29 @@ impl InvariantChecker {
             };
             if let Some(committed) = self.committed.get_mut(&index) {
                 assert_eq!(own, committed.term, "{node} applies another {index:?}");
-                committed.by = term.min(committed.by);
+                committed.commit_term = term.min(committed.commit_term);
                 continue;
             }
             // The paper's figure 8: another server has overwritten the entry before.
-            let is_resurrected = self.dropped.contains(&(index, own));
-            self.counts.add("resurrected entries", u64::from(is_resurrected));
-            self.committed.insert(index, Committed { term: own, by: term });
+            let was_overwritten = self.dropped.contains(&(index, own));
+            self.counts.add("overwritten entries that were committed", u64::from(was_overwritten));
+            self.committed.insert(index, Committed { term: own, commit_term: term });
             let (entry, _) = &self.entries[&(index, own)];
-            let of_members = matches!(entry.payload, Payload::Configuration(_));
-            self.counts.add("committed configurations", u64::from(of_members));
+            let is_configuration = matches!(entry.payload, Payload::Configuration(_));
+            self.counts.add("committed configurations", u64::from(is_configuration));
         }
         for (other, ObservedRaft { raft, .. }) in simulator.nodes() {
             let stats = raft.stats();
-            if stats.leads && term <= stats.term {
+            if stats.is_leader && term <= stats.term {
                 for index in (from.max(stats.first).0..=to.0).map(Index) {
                     let own = raft.entry(index).map(|entry| entry.term);
                     let committed = self.committed[&index].term;
-                    assert_eq!(own, Some(committed), "{other} leads {:?} otherwise", stats.term);
+                    assert_eq!(
+                        own,
+                        Some(committed),
+                        "{other} leads {:?} with another entry",
+                        stats.term
+                    );
                 }
             }
         }
@@ -342,13 +360,13 @@ impl InvariantChecker {
             let before = store.clone();
             let command = match &entry.payload {
                 Payload::Command(command) => Some(command),
-                Payload::Nothing | Payload::Configuration(_) => None,
+                Payload::Noop | Payload::Configuration(_) => None,
             };
-            let (answer, events) = store.apply(index, entry.time, command);
-            let is_revoked = matches!(answer, Some(Answer::Revoked(_)));
+            let (response, events) = store.apply(index, entry.time, command);
+            let is_revoked = matches!(response, Some(StoreResponse::Revoked(_)));
             for event in events.iter().filter(|event| event.expired && !is_revoked) {
                 let item = before.query(&Query::Get(event.key.clone()));
-                if let Answer::Item(Some(Item { lease: Some(lease), .. })) = item {
+                if let StoreResponse::Item(Some(Item { lease: Some(lease), .. })) = item {
                     expired.push((lease, index));
                 }
             }
@@ -358,14 +376,18 @@ impl InvariantChecker {
 
     fn check_limits(&self, node: NodeId, stats: Stats) {
         let observed = self.observations.lock().expect("no step has panicked");
-        let spoke_in = observed.highest_term.get(&node).copied().unwrap_or_default();
-        assert!(spoke_in <= stats.term, "{node} spoke in {spoke_in:?} and is in {:?}", stats.term);
-        let Config { waiting_limit, uncommitted_bytes, log_bytes, .. } = self.config;
-        let most_waiting = stats.waiting.into_iter().max();
-        assert!(most_waiting <= Some(2 * waiting_limit), "{node}: {stats:?}");
-        let most_uncommitted = uncommitted_bytes + (128 << 10);
-        assert!(stats.uncommitted <= most_uncommitted, "{node}: {stats:?}");
-        assert!(stats.log_bytes <= log_bytes + 3 * most_uncommitted, "{node}: {stats:?}");
+        let sent_term = observed.highest_term.get(&node).copied().unwrap_or_default();
+        assert!(
+            sent_term <= stats.term,
+            "{node} sent a message in {sent_term:?} and is in {:?}",
+            stats.term
+        );
+        let Config { pending_limit, uncommitted_bytes, log_bytes, .. } = self.config;
+        let max_pending = stats.pending.into_iter().max();
+        assert!(max_pending <= Some(2 * pending_limit), "{node}: {stats:?}");
+        let max_uncommitted = uncommitted_bytes + (128 << 10);
+        assert!(stats.uncommitted <= max_uncommitted, "{node}: {stats:?}");
+        assert!(stats.log_bytes <= log_bytes + 3 * max_uncommitted, "{node}: {stats:?}");
     }
 }
 

@@ -10,12 +10,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol as _};
-use raft_protocol::{Config, Index, Message, Raft, Term};
+use raft_protocol::{
+    Config, EntryId, Index, Message, Raft, RequestVote, RequestVoteResponse, Term,
+};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use simulator::{FaultProfile, FaultRate, Simulator};
 
-use self::simulation::{Plan, Simulation};
+use self::simulation::{Scenario, Simulation};
 
 /// How often each kind of event happened, to verify that the simulations cover all of them.
 #[derive(Clone, Debug, Default)]
@@ -41,28 +43,28 @@ fn faults(name: &str) -> FaultProfile {
     match name {
         "calm" => FaultProfile::calm(),
         "mild" => FaultProfile::mild(),
-        "stormy" => FaultProfile::harsh(),
+        "harsh" => FaultProfile::harsh(),
         _ => unstable(),
     }
 }
 
-fn plan(name: &str, seed: u64) -> Plan {
-    let plan = Plan::draw(seed, faults(name));
-    if name != "malicious" {
-        return plan;
+fn scenario(name: &str, seed: u64) -> Scenario {
+    let scenario = Scenario::generate(seed, faults(name));
+    if name != "adversarial" {
+        return scenario;
     }
-    Plan {
+    Scenario {
         adversarial: true,
         voters: 5,
         changes_members: seed.is_multiple_of(4),
         election: ms(50),
-        ..plan
+        ..scenario
     }
 }
 
 /// A fast network with several partitions and crashes per second.
 fn unstable() -> FaultProfile {
-    let spell = |between, lasting| FaultRate { between: ms(between), lasting: ms(lasting) };
+    let rate = |between, lasting| FaultRate { between: ms(between), lasting: ms(lasting) };
     FaultProfile {
         latency: ms(1)..=ms(8),
         straggling: 0.02,
@@ -70,9 +72,9 @@ fn unstable() -> FaultProfile {
         loss: 0.02,
         repetition: 0.05,
         hint: 0.3,
-        cuts: Some(spell(400, 400)),
-        crashes: Some(spell(700, 150)),
-        pauses: Some(spell(1_500, 200)),
+        cuts: Some(rate(400, 400)),
+        crashes: Some(rate(700, 150)),
+        pauses: Some(rate(1_500, 200)),
         sync: ms(0)..=ms(3),
         ..FaultProfile::mild()
     }
@@ -92,11 +94,11 @@ fn seeds(faults: &str, count: u64) -> Vec<u64> {
         return (read(from)..read(to)).collect();
     }
     let lines = include_str!("seeds.txt").lines().map(|line| line.split(' '));
-    let kept = lines.filter_map(|mut words| {
-        let here = words.next() == Some(faults);
-        here.then(|| words.next()?.parse().ok()).flatten()
+    let regressions = lines.filter_map(|mut words| {
+        let is_this_profile = words.next() == Some(faults);
+        is_this_profile.then(|| words.next()?.parse().ok()).flatten()
     });
-    kept.chain(0..count).collect()
+    regressions.chain(0..count).collect()
 }
 
 fn run_simulations(name: &str, count: u64) {
@@ -105,7 +107,7 @@ fn run_simulations(name: &str, count: u64) {
     let seeds = seeds(name, count);
     for seed in &seeds {
         let simulation = || {
-            let mut simulation = Simulation::new(*seed, plan(name, *seed));
+            let mut simulation = Simulation::new(*seed, scenario(name, *seed));
             simulation.trace_to(variable("RAFT_TRACE"));
             simulation.run_with_faults();
             simulation.recover_and_check();
@@ -120,13 +122,13 @@ fn run_simulations(name: &str, count: u64) {
     assert!(failed.is_empty(), "{name} simulations failed: seeds {failed:?}");
     match name {
         _ if variable("RAFT_SEEDS").is_some() => (),
-        "stormy" => {
-            // Only malicious simulations cause this often enough.
-            all.0.remove("resurrected entries");
+        "harsh" => {
+            // Only adversarial simulations cause this often enough.
+            all.0.remove("overwritten entries that were committed");
             assert_eq!(all.0.len(), 18, "{all:?}");
             assert!(all.0.values().all(|count| 10 < *count), "{all:?}");
         }
-        "malicious" => assert!(10 < all.0["resurrected entries"], "{all:?}"),
+        "adversarial" => assert!(10 < all.0["overwritten entries that were committed"], "{all:?}"),
         _ => (),
     }
 }
@@ -142,33 +144,40 @@ fn guarantees_hold_with_mild_faults() {
 }
 
 #[test]
-fn guarantees_hold_with_stormy_faults() {
-    run_simulations("stormy", 400);
+fn guarantees_hold_with_harsh_faults() {
+    run_simulations("harsh", 400);
 }
 
 #[test]
 fn guarantees_hold_in_an_unstable_network() {
-    run_simulations("fickle", 150);
+    run_simulations("unstable", 150);
 }
 
 #[test]
 fn guarantees_hold_when_new_leaders_are_isolated() {
-    run_simulations("malicious", 300);
+    run_simulations("adversarial", 300);
 }
 
 /// Counts the clusters with stale reads while leaders are isolated and clocks drift apart.
 fn stale_reads(drift_ppm: u32, count: u64) -> usize {
-    let shows = |seed: &u64| {
+    let has_stale_read = |seed: &u64| {
         let faults = FaultProfile { drift_ppm, ..FaultProfile::calm() };
-        let plan = Plan::draw(*seed, faults.clone());
-        let (voters, clients, election, waiting_limit) = (3, 16, ms(150), 100);
-        let plan =
-            Plan { voters, clients, election, waiting_limit, changes_members: false, ..plan };
-        let mut simulation = Simulation::new(*seed, Plan { lease_reads: true, faults, ..plan });
+        let scenario = Scenario::generate(*seed, faults.clone());
+        let (voters, clients, election, pending_limit) = (3, 16, ms(150), 100);
+        let scenario = Scenario {
+            voters,
+            clients,
+            election,
+            pending_limit,
+            changes_members: false,
+            ..scenario
+        };
+        let mut simulation =
+            Simulation::new(*seed, Scenario { lease_reads: true, faults, ..scenario });
         simulation.isolate_leaders();
         simulation.clients.history.check().is_err()
     };
-    (0..count).filter(shows).count()
+    (0..count).filter(has_stale_read).count()
 }
 
 #[test]
@@ -182,14 +191,14 @@ fn cluster_elects_a_leader_although_its_disks_are_slower_than_the_election_timeo
     for seed in 0..10 {
         let make = |me, records, seed| {
             let random = StdRng::seed_from_u64(seed);
-            Raft::new(Config::of(me), simulation::founders(5), records, random)
+            Raft::new(Config::new(me), simulation::initial_members(5), records, random)
         };
         let mut simulator = Simulator::new(seed, (1..=5).map(NodeId), make);
         let slow_disks = FaultProfile { sync: ms(400)..=ms(600), ..FaultProfile::calm() };
         simulator.set_fault_profile(slow_disks);
         simulator.run_until(ms(60_000), |_, _| ());
         let stats = simulator.nodes().map(|(_, raft)| raft.stats());
-        let leaders = stats.filter(|stats| stats.leads && Index(0) < stats.applied);
+        let leaders = stats.filter(|stats| stats.is_leader && Index(0) < stats.applied);
         assert_eq!(leaders.count(), 1, "seed {seed}");
     }
 }
@@ -197,16 +206,23 @@ fn cluster_elects_a_leader_although_its_disks_are_slower_than_the_election_timeo
 #[test]
 fn restarted_server_respects_a_possible_lease() {
     for (lease_reads, now, votes) in [(false, 1, true), (true, 149, false), (true, 150, true)] {
-        let config = Config { lease_reads, ..Config::of(NodeId(1)) };
+        let config = Config { lease_reads, ..Config::new(NodeId(1)) };
         let random = StdRng::seed_from_u64(1);
-        let mut raft = Raft::new(config, simulation::founders(3), Vec::new(), random);
+        let mut raft = Raft::new(config, simulation::initial_members(3), Vec::new(), random);
         let mut out = Outbox::default();
         raft.step(Duration::ZERO, Input::Start, &mut out);
-        let (term, last) = (Term(1), (Index(0), Term(0)));
-        let request = Message::RequestVote { term, last, pre: true, transfer: false };
+        let (term, last_log) = (Term(1), EntryId::default());
+        let request =
+            Message::RequestVote(RequestVote { term, last_log, pre_vote: true, transfer: false });
         raft.step(ms(now), Input::Message(NodeId(2), request), &mut out);
         let has_voted = out.drain().any(|effect| {
-            matches!(effect, Effect::Send(NodeId(2), Message::Vote { granted: true, .. }))
+            matches!(
+                effect,
+                Effect::Send(
+                    NodeId(2),
+                    Message::RequestVoteResponse(RequestVoteResponse { vote_granted: true, .. })
+                )
+            )
         });
         assert_eq!(has_voted, votes, "after {now} ms");
     }
@@ -215,12 +231,12 @@ fn restarted_server_respects_a_possible_lease() {
 #[test]
 fn same_seed_produces_the_same_trace() {
     let trace = |seed, name| {
-        let mut simulation = Simulation::new(seed, plan(name, seed));
+        let mut simulation = Simulation::new(seed, scenario(name, seed));
         simulation.simulator.start_trace();
         simulation.run_with_faults();
         simulation.simulator.take_trace()
     };
-    for name in ["mild", "stormy", "malicious"] {
+    for name in ["mild", "harsh", "adversarial"] {
         for seed in 0..5 {
             let first = trace(seed, name);
             assert!(300 < first.lines().count());

@@ -5,7 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol};
-use raft_protocol::{Index, Message, Notification, Raft, Record, Request, Term, Timer, View};
+use raft_protocol::{
+    Index, Message, Notification, Raft, Record, Request, RequestVote, RequestVoteResponse, Term,
+    Timer, View,
+};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Report {
@@ -26,13 +29,20 @@ pub(crate) struct Observations {
 
 impl Observations {
     fn record(&mut self, from: NodeId, to: NodeId, message: &Message) {
-        if let Message::RequestVote { pre: true, .. }
-        | Message::Vote { pre: true, granted: true, .. } = message
+        if let Message::RequestVote(RequestVote { pre_vote: true, .. })
+        | Message::RequestVoteResponse(RequestVoteResponse {
+            pre_vote: true,
+            vote_granted: true,
+            ..
+        }) = message
         {
             // Its term is only proposed: no server has entered it.
             return;
         }
-        if let Message::Vote { term, granted: true, .. } = message {
+        if let Message::RequestVoteResponse(RequestVoteResponse {
+            term, vote_granted: true, ..
+        }) = message
+        {
             self.new_votes.push((from, *term, to));
         }
         if let Some(term) = message.term() {
@@ -76,9 +86,9 @@ impl Protocol for ObservedRaft {
         let mut inner = Outbox::default();
         self.raft.step(now, input, &mut inner);
         let after = self.raft.stats();
-        assert!(before.term <= after.term, "terms never fall");
-        assert!(before.applied <= after.applied, "what is applied stays so");
-        if before.leads && after.leads && before.term == after.term {
+        assert!(before.term <= after.term, "terms never decrease");
+        assert!(before.applied <= after.applied, "the applied index never decreases");
+        if before.is_leader && after.is_leader && before.term == after.term {
             assert!(before.last <= after.last, "a leader only adds to its log");
         }
 

@@ -2,7 +2,7 @@
 //!
 //! | command | what it does |
 //! |---|---|
-//! | `request n1 put 1 x=red` | puts a key through n1, with ticket 1 |
+//! | `request n1 put 1 x=red` | puts a key through n1, with request id 1 |
 //! | … `session=5/1` | as the first command of session 5 |
 //! | `request n1 get 2 x`, `request n1 open 3` | reads a key, opens a session |
 //! | `request n1 add 4 n4`, `learner 4 n4` | adds a voter, adds a learner |
@@ -14,9 +14,9 @@
 //! | `everything`, `quiet` | prints all events from here on, or only results |
 //!
 //! Clusters start with three servers in `raft-three`, two in `raft-two`, five in `raft-five`.
-//! RequestIds created by servers are renamed `#p1`, `#p2` in order of appearance. By default a message
-//! is shown when it is sent, not when it arrives or is lost; heartbeats and their responses are
-//! hidden.
+//! Request ids created by servers are renamed `#p1`, `#p2` in order of appearance. By default a
+//! message is shown when it is sent, not when it arrives or is lost; heartbeats and their responses
+//! are hidden.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -24,26 +24,28 @@ use std::fmt::Write as _;
 
 use goldenscript::ArgumentConsumer;
 use protocol::{NodeId, Protocol as _, RequestId};
-use raft_protocol::store::{Action, Command, Condition, Ordinal, Query, SessionId};
-use raft_protocol::{Change, Config, Configuration, Index, Raft, Record, Request, Route, Standing};
+use raft_protocol::store::{Action, Command, Condition, Query, SessionId, SessionSequence};
+use raft_protocol::{
+    ConfChange, Config, Configuration, Index, MemberRole, Raft, Record, Request, Route,
+};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use simulator::Simulator;
 
-use crate::simulation::founders;
+use crate::simulation::initial_members;
 use simulator::script::Scenario;
 
-/// The tickets of the command `fill`, which are never shown.
-const FILL_TICKETS: u64 = 9_000_000;
+/// The request ids of the command `fill`, which are never shown.
+const FILL_REQUEST_IDS: u64 = 9_000_000;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// A script for a cluster with this many initial members.
 #[derive(Default)]
-pub(crate) struct Script<const FOUNDERS: u64> {
+pub(crate) struct Script<const INITIAL_MEMBERS: u64> {
     detail: Detail,
     output: String,
-    /// RequestIds created by servers, in order of appearance.
+    /// Request ids created by servers, in order of appearance.
     request_ids: Vec<String>,
     /// The last acknowledgement of each server.
     acknowledged: BTreeMap<String, String>,
@@ -57,46 +59,47 @@ enum Detail {
     Notifications,
 }
 
-impl<const FOUNDERS: u64> Scenario for Script<FOUNDERS> {
+impl<const INITIAL_MEMBERS: u64> Scenario for Script<INITIAL_MEMBERS> {
     type Protocol = Raft;
 
     fn make(me: NodeId, records: Vec<Record>, seed: u64) -> Raft {
-        let known = me.0 <= FOUNDERS;
-        let founders = if known { founders(FOUNDERS) } else { Configuration::default() };
+        let known = me.0 <= INITIAL_MEMBERS;
+        let initial_members =
+            if known { initial_members(INITIAL_MEMBERS) } else { Configuration::default() };
         // With one entry per message, a script can let single entries arrive.
-        let message_bytes = if FOUNDERS == 5 { 1 } else { 1 << 20 };
-        let config = Config { message_bytes, ..Config::of(me) };
+        let message_bytes = if INITIAL_MEMBERS == 5 { 1 } else { 1 << 20 };
+        let config = Config { message_bytes, ..Config::new(me) };
         // The scripts depend on this: n3 becomes the first leader of three, and n5 of five.
         let mut random = StdRng::seed_from_u64(seed);
         let _ = random.random::<u32>();
-        Raft::new(config, founders, records, random)
+        Raft::new(config, initial_members, records, random)
     }
 
     fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Outcome<Request> {
         let verb = words.next_pos().ok_or("missing request: write put, get or open")?.to_owned();
-        let request_id = RequestId(words.next_pos().ok_or("missing ticket number")?.parse()?);
+        let request_id = RequestId(words.next_pos().ok_or("missing request id")?.parse()?);
         let route = Route::Forward;
-        let ordinal = words.take_key("session").map(ordinal).transpose()?;
-        let administer = |change| Ok(Request::Administer(request_id, change, route));
+        let session_sequence = words.take_key("session").map(session_sequence).transpose()?;
+        let conf_change = |change| Ok(Request::ConfChange(request_id, change, route));
         let mut word = || words.next_pos().map(str::to_owned).ok_or("missing argument");
         match verb.as_str() {
             "put" => {
                 let (key, value) = words.next_key().ok_or("missing key and value: write x=red")?;
                 let action = put(key, value.as_bytes());
-                let command = Command { ordinal, ..action.into() };
+                let command = Command { session_sequence, ..action.into() };
                 Ok(Request::Propose(request_id, command, route))
             }
             "get" => Ok(Request::Read(request_id, Query::Get(word()?.into_bytes().into()), route)),
             "open" => Ok(Request::Propose(request_id, Action::OpenSession.into(), route)),
             "add" | "learner" => {
                 let id = node(&word()?)?;
-                let learns = verb == "learner";
-                let standing = if learns { Standing::Learner } else { Standing::Joining };
-                administer(Change::Add(id, format!("host-{}:50071", id.0).into(), standing))
+                let is_learner = verb == "learner";
+                let role = if is_learner { MemberRole::Learner } else { MemberRole::Joining };
+                conf_change(ConfChange::Add(id, format!("host-{}:50071", id.0).into(), role))
             }
-            "promote" => administer(Change::Promote(node(&word()?)?)),
-            "remove" => administer(Change::Remove(node(&word()?)?)),
-            "transfer" => administer(Change::Transfer(Some(node(&word()?)?))),
+            "promote" => conf_change(ConfChange::Promote(node(&word()?)?)),
+            "remove" => conf_change(ConfChange::Remove(node(&word()?)?)),
+            "transfer" => conf_change(ConfChange::Transfer(Some(node(&word()?)?))),
             "compact" => Ok(Request::Compact(request_id)),
             verb => Err(format!("unknown request {verb}").into()),
         }
@@ -116,8 +119,8 @@ impl<const FOUNDERS: u64> Scenario for Script<FOUNDERS> {
                 let count = words.next_pos().ok_or("missing count")?.parse::<u64>()?;
                 for number in 0..count {
                     let action = put(&format!("large {number}"), &[b'.'; 100_000]);
-                    let request_id = RequestId(FILL_TICKETS + number);
-                    let request = Request::Propose(request_id, action.into(), Route::Here);
+                    let request_id = RequestId(FILL_REQUEST_IDS + number);
+                    let request = Request::Propose(request_id, action.into(), Route::Redirect);
                     simulator.request(leader, request);
                 }
             }
@@ -136,7 +139,7 @@ impl<const FOUNDERS: u64> Scenario for Script<FOUNDERS> {
         let mut output = std::mem::take(&mut self.output);
         for line in trace.lines() {
             if self.shows(line) {
-                output += &self.shorten_tickets(line);
+                output += &self.shorten_request_ids(line);
                 output.push('\n');
             }
         }
@@ -144,22 +147,29 @@ impl<const FOUNDERS: u64> Scenario for Script<FOUNDERS> {
     }
 }
 
-impl<const FOUNDERS: u64> Script<FOUNDERS> {
+impl<const INITIAL_MEMBERS: u64> Script<INITIAL_MEMBERS> {
     fn shows(&mut self, line: &str) -> bool {
         let has = |word: &str| line.contains(word);
-        if has("100000 bytes") || has(&format!("(#{}", FILL_TICKETS / 1_000)) {
+        if has("100000 bytes") || has(&format!("(#{}", FILL_REQUEST_IDS / 1_000)) {
             return false;
         }
         match self.detail {
             Detail::Everything => return true,
             Detail::Notifications => {
-                let shown =
-                    [" request ", "Answered", "Refused", "Occurred", "! crash", "! restart"];
+                let shown = [
+                    " request ",
+                    "notify Response",
+                    "notify Failed",
+                    "notify Event",
+                    "! crash",
+                    "! restart",
+                ];
                 return shown.into_iter().any(has);
             }
             Detail::Normal => (),
         }
-        if let Some((who, outcome)) = line.get(10..).and_then(|line| line.split_once(" Appended "))
+        if let Some((who, outcome)) =
+            line.get(10..).and_then(|line| line.split_once(" AppendEntriesResponse "))
         {
             let outcome = outcome.split_once(" to ").map_or(outcome, |(_, matched)| matched);
             let last = self.acknowledged.insert(who.to_owned(), outcome.to_owned());
@@ -167,15 +177,22 @@ impl<const FOUNDERS: u64> Script<FOUNDERS> {
                 return false;
             }
         }
-        let hidden =
-            ["> arm ", "> disarm ", "< start", "< from ", "[] commit", "notify Configured"];
+        let hidden = [
+            "> arm ",
+            "> disarm ",
+            "< start",
+            "< from ",
+            "[] commit",
+            "notify ConfigurationChanged",
+        ];
         let hidden = hidden.into_iter().chain(["timeout Flush", "timeout Heart", "timeout Commit"]);
-        let hidden = hidden.chain(["notify Settled", "notify Changed", "! link to"]);
+        let hidden =
+            hidden.chain(["notify ConfigurationCommitted", "notify KeysChanged", "! link to"]);
         let mut hidden = hidden.chain(["! stopped to", "! in vain to"]);
         !hidden.any(has)
     }
 
-    fn shorten_tickets(&mut self, line: &str) -> String {
+    fn shorten_request_ids(&mut self, line: &str) -> String {
         let mut parts = line.split('#');
         let mut output = parts.next().unwrap_or_default().to_owned();
         for part in parts {
@@ -206,10 +223,10 @@ fn put(key: &str, value: &[u8]) -> Action {
     Action::Put { key, value, lease: None, condition: Condition::Always }
 }
 
-fn ordinal(word: &str) -> Outcome<Ordinal> {
+fn session_sequence(word: &str) -> Outcome<SessionSequence> {
     let (session, sequence) = word.split_once('/').ok_or("invalid session: write 5/1")?;
     let (session, sequence) = (SessionId(session.parse()?), sequence.parse()?);
-    Ok(Ordinal { session, sequence, acknowledged: 0 })
+    Ok(SessionSequence { session, sequence, acknowledged: 0 })
 }
 
 fn log(raft: &Raft) -> String {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use protocol::{NodeId, Protocol as _, RequestId};
 use raft_protocol::{
-    Change, Config, Configuration, Index, Member, Notification, Occurrence, Raft, Record, Refusal,
-    Request, Route, Standing,
+    ConfChange, Config, Configuration, Error, Index, Member, MemberRole, Notification, Raft,
+    Record, Request, Route, ServerEvent,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -28,7 +28,7 @@ const MAX_LATENCY: Duration = Duration::from_millis(800);
 const SERVERS_LIMIT: u64 = 7;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct Scenario {
     pub(crate) faults: FaultProfile,
     pub(crate) voters: u64,
     pub(crate) lease_reads: bool,
@@ -41,17 +41,17 @@ pub(crate) struct Plan {
     /// voters crash while they vote, elections often have two candidates, and messages contain one
     /// entry.
     pub(crate) adversarial: bool,
-    pub(crate) waiting_limit: usize,
+    pub(crate) pending_limit: usize,
     pub(crate) clients: u64,
 }
 
-impl Plan {
-    pub(crate) fn draw(seed: u64, faults: FaultProfile) -> Self {
+impl Scenario {
+    pub(crate) fn generate(seed: u64, faults: FaultProfile) -> Self {
         let random = &mut StdRng::seed_from_u64(seed);
         let voters = *[1, 3, 3, 3, 4, 5, 5].choose(random).expect("there are some");
         let large = random.random_bool(0.15);
         // The election timeout must exceed a round trip (5.6 of the paper).
-        let near = *faults.latency.end() <= ms(10);
+        let is_fast_network = *faults.latency.end() <= ms(10);
         let lease_reads = random.random_bool(0.3);
         // The largest drift that lease reads tolerate.
         let drift_ppm = if lease_reads { 45_000 } else { faults.drift_ppm };
@@ -66,9 +66,13 @@ impl Plan {
             } else {
                 *[3_000, 10_000, 1 << 20].choose(random).expect("there are some")
             },
-            election: ms(if near { *[50, 150].choose(random).expect("two") } else { 150 }),
+            election: ms(if is_fast_network {
+                *[50, 150].choose(random).expect("two")
+            } else {
+                150
+            }),
             adversarial: false,
-            waiting_limit: if random.random_bool(0.2) { 2 } else { 100 },
+            pending_limit: if random.random_bool(0.2) { 2 } else { 100 },
             clients: random.random_range(2..=6),
         }
     }
@@ -76,10 +80,11 @@ impl Plan {
     fn config(&self) -> Config {
         let large = 1_000 < self.value_size;
         Config {
-            election: self.election..=self.election * if self.adversarial { 5 } else { 8 } / 4,
+            election_timeout: self.election
+                ..=self.election * if self.adversarial { 5 } else { 8 } / 4,
             // Few, so that clusters recover within `RECOVERY_TIME`. None provokes most elections.
             election_doublings: if self.adversarial { 0 } else { 2 },
-            heartbeat: self.election / 3,
+            heartbeat_interval: self.election / 3,
             lease_reads: self.lease_reads,
             log_bytes: self.log_bytes,
             uncommitted_bytes: if large { 400_000 } else { 4_000 },
@@ -88,16 +93,16 @@ impl Plan {
                 (false, true) => 150_000,
                 (false, false) => 600,
             },
-            flight_bytes: if large { 300_000 } else { 2_000 },
-            waiting_limit: self.waiting_limit,
-            ..Config::of(NodeId(1))
+            in_flight_bytes: if large { 300_000 } else { 2_000 },
+            pending_limit: self.pending_limit,
+            ..Config::new(NodeId(1))
         }
     }
 }
 
 pub(crate) struct Simulation {
     pub(crate) simulator: Simulator<ObservedRaft>,
-    pub(crate) plan: Plan,
+    pub(crate) scenario: Scenario,
     pub(crate) invariants: InvariantChecker,
     pub(crate) clients: Clients,
     servers: Vec<NodeId>,
@@ -130,40 +135,41 @@ fn tear(record: &Record, random: &mut StdRng) -> Option<Record> {
             let kept = random.random_range(1..entries.len());
             Some(Record::Append(entries[..kept].to_vec()))
         }
-        Record::Append(_) | Record::Ballot(..) | Record::Compact(_) | Record::Install(_) => None,
+        Record::Append(_) | Record::HardState(..) | Record::Compact(_) | Record::Install(_) => None,
     }
 }
 
-pub(crate) fn founders(voters: u64) -> Configuration {
+pub(crate) fn initial_members(voters: u64) -> Configuration {
     let member = |id| {
         let address = format!("host-{id}:50071").into();
-        (NodeId(id), Member { address, standing: Standing::Voter })
+        (NodeId(id), Member { address, role: MemberRole::Voter })
     };
     Configuration { members: (1..=voters).map(member).collect() }
 }
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, plan: Plan) -> Self {
+    pub(crate) fn new(seed: u64, scenario: Scenario) -> Self {
         let observations = Arc::new(Mutex::default());
-        let (config, founders) = (plan.config(), founders(plan.voters));
+        let (config, initial_members) = (scenario.config(), initial_members(scenario.voters));
         let invariants = InvariantChecker::new(config.clone(), observations.clone());
         let make = move |me: NodeId, records, seed| {
-            let known = founders.members.contains_key(&me);
-            let founders = if known { founders.clone() } else { Configuration::default() };
+            let known = initial_members.members.contains_key(&me);
+            let initial_members =
+                if known { initial_members.clone() } else { Configuration::default() };
             let config = Config { me, ..config.clone() };
-            let raft = Raft::new(config, founders, records, StdRng::seed_from_u64(seed));
+            let raft = Raft::new(config, initial_members, records, StdRng::seed_from_u64(seed));
             ObservedRaft { raft, me, run_id: seed, observations: observations.clone() }
         };
-        let servers = (1..=plan.voters).map(NodeId).collect::<Vec<_>>();
+        let servers = (1..=scenario.voters).map(NodeId).collect::<Vec<_>>();
         let mut simulator = Simulator::new(seed, servers.clone(), make);
         simulator.set_tear(tear);
-        simulator.set_fault_profile(plan.faults.clone());
+        simulator.set_fault_profile(scenario.faults.clone());
         let random = simulator.random();
         let next_change = ms(random.random_range(500..1_500));
-        let clients = Clients::new(plan.clients, plan.value_size, &servers, random);
+        let clients = Clients::new(scenario.clients, scenario.value_size, &servers, random);
         Self {
             simulator,
-            plan,
+            scenario,
             invariants,
             clients,
             servers,
@@ -193,7 +199,7 @@ impl Simulation {
     /// Isolates each new leader from the other servers, but not from its clients.
     pub(crate) fn isolate_leaders(&mut self) {
         while self.simulator.now() < FAULTS_DURATION {
-            let leader = self.simulator.nodes().find(|(_, node)| node.raft.stats().leads);
+            let leader = self.simulator.nodes().find(|(_, node)| node.raft.stats().is_leader);
             if let Some(leader) = leader.map(|(leader, _)| leader) {
                 if self.simulator.random().random_bool(0.3) {
                     self.prepare_early_election(leader);
@@ -201,9 +207,9 @@ impl Simulation {
                     // The target starts an election at once, and the isolated leader does not
                     // notice.
                     let request_id = self.clients.request_id();
-                    let change = Change::Transfer(None);
+                    let change = ConfChange::Transfer(None);
                     self.changes.insert(request_id, leader);
-                    let request = Request::Administer(request_id, change, Route::Here);
+                    let request = Request::ConfChange(request_id, change, Route::Redirect);
                     self.simulator.request(leader, request);
                     let soon = self.simulator.random().random_range(1..4);
                     self.run_until(self.simulator.now() + ms(soon));
@@ -216,16 +222,16 @@ impl Simulation {
         }
     }
 
-    fn run_clients_for(&mut self, lasting: Duration, interval: Duration) {
-        let until = self.simulator.now() + lasting;
+    fn run_clients_for(&mut self, duration: Duration, interval: Duration) {
+        let until = self.simulator.now() + duration;
         while self.simulator.now() < until {
             self.send_requests();
             self.run_until(self.simulator.now() + interval);
         }
     }
 
-    /// One follower loses contact with the leader, and the others forget by a restart that they
-    /// heard it. Only their wait after the restart protects the lease.
+    /// One follower loses contact with the leader, and the others restart and so forget the
+    /// leader's last heartbeat. Only their wait after the restart protects the lease.
     fn prepare_early_election(&mut self, leader: NodeId) {
         let others = self.servers.iter().copied().filter(|server| *server != leader);
         let others = others.collect::<Vec<_>>();
@@ -243,7 +249,7 @@ impl Simulation {
     fn send_requests(&mut self) {
         let now = self.simulator.now();
         for (node, request_id) in self.clients.time_out_requests(now) {
-            self.simulator.request(node, Request::Forget(request_id));
+            self.simulator.request(node, Request::Cancel(request_id));
         }
         if let Some((_, leader)) = self.isolation.take_if(|(at, _)| *at <= now) {
             self.isolate_with_one_peer(leader);
@@ -251,7 +257,7 @@ impl Simulation {
         for (_, node) in self.restarts.extract_if(.., |(at, _)| *at <= now) {
             self.simulator.start(node);
         }
-        if self.plan.changes_members && self.next_change <= now {
+        if self.scenario.changes_members && self.next_change <= now {
             self.next_change = now + ms(self.simulator.random().random_range(100..1_000));
             self.request_change();
         }
@@ -262,7 +268,7 @@ impl Simulation {
                 self.simulator.request(node, request);
             } else {
                 // A client cannot connect to a stopped server.
-                self.clients.on_rejected(request_id, now, &Refusal::NotLeader(None));
+                self.clients.on_error(request_id, now, &Error::NotLeader(None));
             }
         }
     }
@@ -270,9 +276,9 @@ impl Simulation {
     fn request_change(&mut self) {
         let count = self.servers.len() as u64;
         let random = self.simulator.random();
-        let some = *self.servers.choose(random).expect("there are some");
-        let standing = if random.random() { Standing::Joining } else { Standing::Learner };
-        let add = |id: NodeId| Change::Add(id, format!("host-{id}:50071").into(), standing);
+        let target = *self.servers.choose(random).expect("there are some");
+        let role = if random.random() { MemberRole::Joining } else { MemberRole::Learner };
+        let add = |id: NodeId| ConfChange::Add(id, format!("host-{id}:50071").into(), role);
         let change = match random.random_range(0..10) {
             0..2 if count < SERVERS_LIMIT => {
                 let id = NodeId(count + 1);
@@ -280,20 +286,20 @@ impl Simulation {
                 self.simulator.start(id);
                 add(id)
             }
-            0..4 => add(some),
-            4 => Change::Promote(some),
-            5..7 => Change::Remove(some),
-            7 => Change::Transfer(None),
-            _ => Change::Transfer(Some(some)),
+            0..4 => add(target),
+            4 => ConfChange::Promote(target),
+            5..7 => ConfChange::Remove(target),
+            7 => ConfChange::Transfer(None),
+            _ => ConfChange::Transfer(Some(target)),
         };
-        let through = *self.servers.choose(self.simulator.random()).expect("there are some");
+        let via = *self.servers.choose(self.simulator.random()).expect("there are some");
         let request_id = self.clients.request_id();
-        self.changes.insert(request_id, through);
-        let request = Request::Administer(request_id, change, Route::Forward);
-        self.simulator.request(through, request);
+        self.changes.insert(request_id, via);
+        let request = Request::ConfChange(request_id, change, Route::Forward);
+        self.simulator.request(via, request);
         if self.simulator.random().random_bool(0.2) {
             let request_id = self.clients.request_id();
-            self.simulator.request(through, Request::Compact(request_id));
+            self.simulator.request(via, Request::Compact(request_id));
         }
     }
 
@@ -309,44 +315,46 @@ impl Simulation {
         for report in step.notifications {
             let Report::Notification(notification) = report else { continue };
             match notification {
-                Notification::Answered(request_id, answer, _) => {
+                Notification::Response(request_id, response, _) => {
                     self.deadlines.remove(&request_id);
-                    self.clients.on_answer(request_id, now, answer);
+                    self.clients.on_response(request_id, now, response);
                 }
-                Notification::Refused(request_id, refusal) => {
+                Notification::Failed(request_id, error) => {
                     let deadline = self.deadlines.remove(&request_id);
-                    let may_be_busy = self.plan.waiting_limit < 16 && refusal == Refusal::Busy;
+                    let may_be_busy = self.scenario.pending_limit < 16 && error == Error::Busy;
                     assert!(
                         deadline.is_none() || may_be_busy,
-                        "a healthy cluster rejected a request: {refusal:?}"
+                        "a healthy cluster rejected a request: {error:?}"
                     );
                     if self.changes.remove(&request_id).is_some() {
                         self.counts.add("rejected changes", 1);
                     }
-                    self.clients.on_rejected(request_id, now, &refusal);
+                    self.clients.on_error(request_id, now, &error);
                 }
                 Notification::Done(request_id) => {
                     let is_change = self.changes.remove(&request_id).is_some();
                     self.counts.add("completed changes", u64::from(is_change));
                 }
-                Notification::Changed(events) => {
+                Notification::KeysChanged(events) => {
                     for event in events.iter().filter(|event| event.expired) {
                         self.expired.entry(event.version).or_insert(now);
                     }
                 }
-                Notification::Occurred(Occurrence::Won(_)) if self.plan.adversarial => {
+                Notification::Event(ServerEvent::BecameLeader(_)) if self.scenario.adversarial => {
                     let after = ms(self.simulator.random().random_range(0..20));
                     self.isolation = Some((now + after, step.node));
                 }
-                Notification::Occurred(Occurrence::Stood(_)) if self.plan.adversarial => {
+                Notification::Event(ServerEvent::BecameCandidate(_))
+                    if self.scenario.adversarial =>
+                {
                     self.crash_random_server(step.node, now);
                 }
                 Notification::History(..)
-                | Notification::Logged(..)
-                | Notification::Committed(_)
-                | Notification::Configured(_)
-                | Notification::Settled(_)
-                | Notification::Occurred(_) => (),
+                | Notification::CommandAppended(..)
+                | Notification::CommandCommitted(_)
+                | Notification::ConfigurationChanged(_)
+                | Notification::ConfigurationCommitted(_)
+                | Notification::Event(_) => (),
             }
         }
         if step.crashed {
@@ -378,7 +386,7 @@ impl Simulation {
     /// Stops the faults and checks that the cluster recovers with a linearizable history.
     pub(crate) fn recover_and_check(&mut self) {
         self.recover();
-        self.check_all_members_answer();
+        self.check_all_members_respond();
         self.check_convergence();
         self.check_history();
         self.count_events();
@@ -386,10 +394,11 @@ impl Simulation {
 
     fn recover(&mut self) {
         self.simulator.heal();
-        let FaultProfile { latency, repetition, sync, drift_ppm, .. } = self.plan.faults.clone();
+        let FaultProfile { latency, repetition, sync, drift_ppm, .. } =
+            self.scenario.faults.clone();
         let healthy = FaultProfile { latency, repetition, sync, drift_ppm, ..FaultProfile::calm() };
         self.simulator.set_fault_profile(healthy);
-        (self.plan.changes_members, self.plan.adversarial) = (false, false);
+        (self.scenario.changes_members, self.scenario.adversarial) = (false, false);
         self.isolation = None;
         let until = FAULTS_DURATION + MAX_DELAY + RECOVERY_TIME;
         self.run_clients_for(RECOVERY_TIME, ms(4));
@@ -398,20 +407,20 @@ impl Simulation {
         let changes = std::mem::take(&mut self.changes).into_iter();
         let late = self.clients.time_out_requests(until).into_iter();
         for (node, request_id) in late.chain(changes.map(|(request_id, node)| (node, request_id))) {
-            self.simulator.request(node, Request::Forget(request_id));
+            self.simulator.request(node, Request::Cancel(request_id));
         }
         self.run_until(until + ms(1));
     }
 
-    fn leader_and_members(&self) -> (NodeId, Vec<(NodeId, Standing)>) {
+    fn leader_and_members(&self) -> (NodeId, Vec<(NodeId, MemberRole)>) {
         let nodes = self.simulator.nodes();
-        let leaders: Vec<_> = nodes.filter(|(_, node)| node.raft.stats().leads).collect();
+        let leaders: Vec<_> = nodes.filter(|(_, node)| node.raft.stats().is_leader).collect();
         let [(id, leader)] = leaders[..] else { panic!("{} servers lead", leaders.len()) };
         let members = leader.view().members;
-        (id, members.iter().map(|member| (member.id, member.standing)).collect())
+        (id, members.iter().map(|member| (member.id, member.role)).collect())
     }
 
-    fn check_all_members_answer(&mut self) {
+    fn check_all_members_respond(&mut self) {
         let now = self.simulator.now();
         let (_, members) = self.leader_and_members();
         for (node, _) in members {
@@ -422,32 +431,36 @@ impl Simulation {
             }
         }
         self.run_until(now + MAX_LATENCY);
-        assert!(self.deadlines.is_empty(), "{:?} are not answered in time", self.deadlines);
+        assert!(self.deadlines.is_empty(), "{:?} got no response in time", self.deadlines);
         // One more heartbeat distributes the final commit index.
         self.run_until(now + MAX_LATENCY + ms(300));
     }
 
     fn check_convergence(&mut self) {
-        assert!(self.clients.open.is_empty(), "unanswered requests: {:?}", self.clients.open);
+        assert!(self.clients.pending.is_empty(), "pending requests: {:?}", self.clients.pending);
         let (leader, members) = self.leader_and_members();
-        let leading = &self.simulator.node(leader).expect("this node is the leader").raft;
-        let of_leader = leading.view();
-        assert!(!of_leader.change_pending);
-        for (node, standing) in members {
-            assert_ne!(standing, Standing::Joining, "{node} has joined");
+        let leader_raft = &self.simulator.node(leader).expect("this node is the leader").raft;
+        let leader_view = leader_raft.view();
+        assert!(!leader_view.change_pending);
+        for (node, role) in members {
+            assert_ne!(role, MemberRole::Joining, "{node} has joined");
             let raft = &self.simulator.node(node).expect("all servers run").raft;
             let (view, stats) = (raft.view(), raft.stats());
             assert_eq!(view.leader, Some(leader), "{node} follows");
-            assert_eq!((view.applied, view.term), (of_leader.applied, of_leader.term), "{node}");
-            assert_eq!(stats.waiting, [0, 0, 0], "{node} has no pending requests");
-            assert!(raft.store() == leading.store(), "{node} has another store than {leader}");
+            assert_eq!(
+                (view.applied, view.term),
+                (leader_view.applied, leader_view.term),
+                "{node}"
+            );
+            assert_eq!(stats.pending, [0, 0, 0], "{node} has no pending requests");
+            assert!(raft.store() == leader_raft.store(), "{node} has another store than {leader}");
         }
     }
 
     fn check_history(&mut self) {
         let checked = self.clients.history.check();
         let checked = checked.unwrap_or_else(|problem| panic!("{}", problem.explanation));
-        self.counts.add("surfaced operations", checked.surfaced as u64);
+        self.counts.add("unknown operations that took effect", checked.took_effect as u64);
         for (lease, version) in self.invariants.expired_leases() {
             let (Some(known), Some(ended)) =
                 (self.clients.leases.get(&lease), self.expired.get(&version))
@@ -455,10 +468,14 @@ impl Simulation {
                 continue;
             };
             self.counts.add("expired leases", 1);
-            let drift = self.plan.faults.drift_ppm;
-            let least = known.ttl * (1_000_000 - drift) / 1_000_000;
+            let drift = self.scenario.faults.drift_ppm;
+            let min_duration = known.ttl * (1_000_000 - drift) / 1_000_000;
             let lasted = *ended - known.since;
-            assert!(least <= lasted + ms(2), "{lease:?} ended after {lasted:?} of {:?}", known.ttl);
+            assert!(
+                min_duration <= lasted + ms(2),
+                "{lease:?} ended after {lasted:?} of {:?}",
+                known.ttl
+            );
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::Trace;
 
-use super::super::{Action, Answer, Command, Condition, Ordinal, TTL_LIMITS, Value};
+use super::super::{Action, Command, Condition, SessionSequence, StoreResponse, TTL_LIMITS, Value};
 use super::*;
 
 fn bytes(text: &str) -> Key {
@@ -15,14 +15,18 @@ fn put(key: &str, value: Value, lease: Option<LeaseId>) -> Action {
     Action::Put { key: bytes(key), value, lease, condition: Condition::Always }
 }
 
-/// A store large enough that each kind of data needs several parts.
+/// A store large enough that each kind of data needs several chunks.
 fn large() -> Store {
     let mut store = Store::default();
     let mut last = Index(0);
-    let mut act = |time, ordinal, action| {
+    let mut act = |time, session_sequence, action| {
         last = last.next();
         store
-            .apply(last, Time(time), Some(&Command { ordinal, action, trace: Trace::default() }))
+            .apply(
+                last,
+                Time(time),
+                Some(&Command { session_sequence, action, trace: Trace::default() }),
+            )
             .0
             .unwrap()
     };
@@ -30,78 +34,80 @@ fn large() -> Store {
         act(time, None, Action::Grant(TTL_LIMITS.1));
     }
     for time in 2_500..3_000 {
-        let Answer::Opened(session) = act(time, None, Action::OpenSession) else { panic!() };
+        let StoreResponse::Opened(session) = act(time, None, Action::OpenSession) else { panic!() };
         for sequence in 1..=5 {
             let lease = time.is_multiple_of(2).then_some(LeaseId(time - 2_000));
-            let size = if time.is_multiple_of(100) { 2 * PART_BYTES } else { 300 };
+            let size = if time.is_multiple_of(100) { 2 * CHUNK_BYTES } else { 300 };
             let value = vec![b'x'; size].into();
-            let ordinal = Some(Ordinal { session, sequence, acknowledged: sequence / 3 });
-            act(time, ordinal, put(&format!("key {time} {sequence}"), value, lease));
+            let session_sequence =
+                Some(SessionSequence { session, sequence, acknowledged: sequence / 3 });
+            act(time, session_sequence, put(&format!("key {time} {sequence}"), value, lease));
         }
     }
     store
 }
 
-fn assembled(parts: impl IntoIterator<Item = Part>) -> Result<Store, &'static str> {
-    let mut assembly = Assembly::default();
-    parts.into_iter().try_for_each(|part| assembly.add(part))?;
-    assembly.finish()
+fn assembled(chunks: impl IntoIterator<Item = StoreChunk>) -> Result<Store, &'static str> {
+    let mut builder = StoreBuilder::default();
+    chunks.into_iter().try_for_each(|chunk| builder.add(chunk))?;
+    builder.finish()
 }
 
 #[test]
-fn large_store_is_split_into_small_parts() {
+fn large_store_is_split_into_small_chunks() {
     let store = large();
     assert!(store.history.earliest != Index(0), "its history is compacted");
     let mut counts = BTreeMap::<_, u32>::new();
-    for part in store.parts() {
+    for chunk in store.chunks() {
         let size = |key: &Key, item: Option<&Item>| key.len() + item.map_or(0, |it| it.value.len());
-        let (kind, count, bytes) = match &part {
-            Part::Head { .. } => continue,
-            Part::Items(items) => {
+        let (kind, count, bytes) = match &chunk {
+            StoreChunk::Head { .. } => continue,
+            StoreChunk::Items(items) => {
                 ("items", items.len(), items.iter().map(|(key, it)| size(key, Some(it))).sum())
             }
-            Part::Leases(leases) => ("leases", leases.len(), 24 * leases.len()),
-            Part::Sessions(sessions) => ("sessions", sessions.len(), 24 * sessions.len()),
-            Part::History(events) => {
+            StoreChunk::Leases(leases) => ("leases", leases.len(), 24 * leases.len()),
+            StoreChunk::Sessions(sessions) => ("sessions", sessions.len(), 24 * sessions.len()),
+            StoreChunk::History(events) => {
                 let bytes = events.iter().map(|it| size(&it.key, it.item.as_ref())).sum();
                 ("history", events.len(), bytes)
             }
         };
-        assert!(count == 1 || 1 < count && bytes <= PART_BYTES, "{count} {kind}, {bytes} bytes");
+        assert!(count == 1 || 1 < count && bytes <= CHUNK_BYTES, "{count} {kind}, {bytes} bytes");
         *counts.entry(kind).or_default() += 1;
     }
     assert!(counts.len() == 4 && counts.values().all(|count| 1 < *count), "{counts:?}");
-    assert!(assembled(store.parts()) == Ok(store));
+    assert!(assembled(store.chunks()) == Ok(store));
 }
 
-/// The error for these parts after a valid head, or an empty string.
-fn error_of(parts: impl IntoIterator<Item = Part>) -> &'static str {
-    let head = Part::Head { time: Time(1_000), earliest: Index(4) };
-    assembled([head].into_iter().chain(parts)).map_or_else(|error| error, |_| "")
+/// The error for these chunks after a valid head, or an empty string.
+fn error_of(chunks: impl IntoIterator<Item = StoreChunk>) -> &'static str {
+    let head = StoreChunk::Head { time: Time(1_000), earliest: Index(4) };
+    assembled([head].into_iter().chain(chunks)).map_or_else(|error| error, |_| "")
 }
 
 #[test]
-fn parts_that_would_damage_the_store_are_rejected() {
+fn chunks_that_would_damage_the_store_are_rejected() {
     let items = |keys: &[&str]| {
         let value = bytes("value");
         let item = Item { value, version: Index(7), created: Index(5), lease: Some(LeaseId(2)) };
-        Part::Items(keys.iter().map(|key| (bytes(key), item.clone())).collect())
+        StoreChunk::Items(keys.iter().map(|key| (bytes(key), item.clone())).collect())
     };
     let leases = |ids: &[u64]| {
-        Part::Leases(ids.iter().map(|id| (LeaseId(*id), TTL_LIMITS.0, Time(1_050))).collect())
+        StoreChunk::Leases(ids.iter().map(|id| (LeaseId(*id), TTL_LIMITS.0, Time(1_050))).collect())
     };
     let sessions = |ids: &[u64]| {
-        let (used, forgotten, answers) = (Time(1_000), 0, BTreeMap::new());
-        let session = |id| Session { id: SessionId(id), used, forgotten, answers: answers.clone() };
-        Part::Sessions(ids.iter().copied().map(session).collect())
+        let (used, discarded, responses) = (Time(1_000), 0, BTreeMap::new());
+        let session =
+            |id| Session { id: SessionId(id), used, discarded, responses: responses.clone() };
+        StoreChunk::Sessions(ids.iter().copied().map(session).collect())
     };
     let history = |versions: &[u64]| {
         let event = |version| Event { version, key: bytes("a"), item: None, expired: false };
-        Part::History(versions.iter().map(|it| Arc::new(event(Index(*it)))).collect())
+        StoreChunk::History(versions.iter().map(|it| Arc::new(event(Index(*it)))).collect())
     };
     let all = [items(&["a", "b"]), leases(&[1, 2]), sessions(&[1, 2]), history(&[5, 6, 6])];
     assert_eq!(error_of(all.clone()), "");
-    assert!(assembled(all) == Err("the first part must be the only head"));
+    assert!(assembled(all) == Err("the first chunk must be the only head"));
     assert!(assembled([]) == Err("the head is missing"));
     assert_eq!(error_of([items(&["a"]), leases(&[1, 3])]), "the lease of a key is missing");
     assert_eq!(error_of([items(&["b"]), items(&["a"])]), "the keys are out of order");

@@ -1,0 +1,36 @@
+//! The errors of requests.
+
+use protocol::NodeId;
+
+/// Why a request failed, and whether it may have taken effect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Error {
+    /// Not the leader, which is included if known; the request had no effect.
+    NotLeader(Option<NodeId>),
+    /// A limit is reached; the request had no effect. Retry after a short delay.
+    Busy,
+    /// The store is full; the request had no effect.
+    Full,
+    /// Leadership is being transferred; the request had no effect. Retry after a short delay.
+    TransferInProgress,
+    /// Another leader overwrote the entry: the request had no effect and never will.
+    Overwritten,
+    /// The request may have taken effect, or may still do so.
+    Unknown,
+    /// Another change is in progress, or this leader is too new; the request had no effect.
+    ChangePending,
+    /// The member does not exist.
+    NoMember(NodeId),
+    /// The member is already a voter.
+    AlreadyVoter(NodeId),
+    /// The member must first catch up: it lacks this many entries.
+    Behind(NodeId, u64),
+    /// The last voter cannot be removed.
+    LastVoter,
+    /// No other voter can become leader.
+    NoTransferTarget,
+    /// The cluster already has [`MEMBERS_LIMIT`](crate::MEMBERS_LIMIT) members.
+    TooManyMembers,
+    /// A field of the request is invalid: its name and the reason.
+    Invalid(&'static str, &'static str),
+}

@@ -1,0 +1,124 @@
+//! The interface to the host process: requests, notifications, timers and durable records.
+
+use std::sync::Arc;
+
+use protocol::{NodeId, RequestId, Trace};
+
+use crate::store::{Command, Compacted, Event, Query, Store, StoreResponse};
+use crate::{ConfChange, Configuration, Entry, EntryId, Error, Index, Term};
+
+/// A request of a local caller.
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// Replicates and applies a command.
+    Propose(RequestId, Command, Route),
+    /// Reads the store linearizably: the response reflects every command that completed before.
+    Read(RequestId, Query, Route),
+    /// Reads this server's own copy of the store, which may be stale.
+    StaleRead(RequestId, Query),
+    /// Returns the known events after this version, to start a watch.
+    History(RequestId, Index),
+    /// Changes the members or transfers leadership.
+    ConfChange(RequestId, ConfChange, Route),
+    /// Takes a snapshot now and removes the log before it.
+    Compact(RequestId),
+    /// Cancels the pending requests of a caller that disconnected.
+    Cancel(RequestId),
+}
+
+/// How a follower handles a request that needs the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Route {
+    /// Forward it to the leader.
+    Forward,
+    /// Reject it and return the leader.
+    Redirect,
+}
+
+/// A response to a local caller, or an event for the host process.
+#[derive(Clone, Debug)]
+pub enum Notification {
+    /// The response, and the last entry that it reflects; 0 if the leader did not report it.
+    Response(RequestId, StoreResponse, Index),
+    /// The request was rejected, or its outcome is unknown.
+    Failed(RequestId, Error),
+    /// The request succeeded and has no result.
+    Done(RequestId),
+    /// This leader appended a command that belongs to a trace.
+    CommandAppended(Index, Trace),
+    /// The traced command at this index is committed.
+    CommandCommitted(Index),
+    /// The requested events, and the last applied entry. Later events follow as
+    /// [`Notification::KeysChanged`].
+    History(RequestId, Result<Vec<Arc<Event>>, Compacted>, Index),
+    /// The changes made by one entry.
+    KeysChanged(Vec<Arc<Event>>),
+    /// The latest configuration changed; the host should connect to these members.
+    ConfigurationChanged(Arc<Configuration>),
+    /// A configuration was committed. A removed server that returns may have different data.
+    ConfigurationCommitted(Arc<Configuration>),
+    /// An event for logs and monitoring.
+    Event(ServerEvent),
+}
+
+/// An event for logs and monitoring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ServerEvent {
+    /// The server started an election in this term.
+    BecameCandidate(Term),
+    /// The server won the election of this term.
+    BecameLeader(Term),
+    /// The leader of this term stepped down.
+    SteppedDown(Term),
+    /// The server follows this leader.
+    BecameFollower(NodeId, Term),
+    /// The server lost its leader.
+    LostLeader(Term),
+    /// The server took a snapshot up to this entry.
+    SnapshotTaken(Index),
+    /// The server installed a received snapshot up to this entry.
+    SnapshotInstalled(Index),
+    /// The server was removed from the cluster.
+    Removed,
+}
+
+/// The timers of the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Timer {
+    /// The election timeout: no leader was heard, or an election had no winner.
+    Election,
+    /// The leader sends heartbeats.
+    Heartbeat,
+    /// Sends the entries and read requests collected since the last flush.
+    Flush,
+    /// The leader sends the commit index to followers that no other message has informed.
+    Commit,
+    /// A lease or a session may have ended.
+    Expiry,
+    /// A leadership transfer has timed out.
+    Transfer,
+}
+
+/// A change of the durable state.
+#[derive(Clone, Debug)]
+pub enum Record {
+    /// The current term, and the candidate that received this server's vote in it (`votedFor`).
+    HardState(Term, Option<NodeId>),
+    /// Appends entries in order, after removing existing entries from the first one's index on.
+    Append(Vec<Arc<Entry>>),
+    /// A snapshot of the applied state. May be written in the background.
+    Compact(Arc<Snapshot>),
+    /// A snapshot from the leader. It replaces the log, except for matching entries after it.
+    Install(Arc<Snapshot>),
+}
+
+/// The state of a server after applying an entry.
+#[derive(Clone)]
+pub struct Snapshot {
+    /// The last entry that the snapshot contains.
+    pub last: EntryId,
+    /// The members after it.
+    pub configuration: Arc<Configuration>,
+    /// The store after it.
+    pub store: Store,
+}
