@@ -4,7 +4,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `LOCK` | locked while a process uses the directory |
-//! | `meta` | the owner: cluster, node, a random identity, initial members, the identities of peers |
+//! | `meta` | the owner: cluster, node, initial members, its random identity and those of peers |
 //! | `log-…` | a segment of the log: frames of records, each made durable with one sync |
 //! | `snapshot-…` | the store and the members after some entry |
 //! | `….new` | an unfinished file, which is removed at the next start |

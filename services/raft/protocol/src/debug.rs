@@ -63,49 +63,27 @@ impl Debug for Message {
                 let kind = if *pre_vote { "PreVoteResponse" } else { "RequestVoteResponse" };
                 write!(f, "{kind} {term:?} {}", if *vote_granted { "granted" } else { "rejected" })
             }
-            Self::AppendEntries(AppendEntries {
-                term,
-                prev_log,
-                entries,
-                leader_commit,
-                round,
-            }) => {
+            Self::AppendEntries(request) => {
+                let AppendEntries { term, prev_log, entries, leader_commit, round } = request;
                 write!(f, "AppendEntries {term:?} r{round} after {prev_log:?} {entries:?}")?;
                 write!(f, " commit {leader_commit:?}")
             }
-            Self::AppendEntriesResponse(AppendEntriesResponse {
-                term,
-                round,
-                outcome: Ok(matched),
-            }) => {
-                write!(f, "AppendEntriesResponse {term:?} r{round} to {matched:?}")
+            Self::AppendEntriesResponse(AppendEntriesResponse { term, round, outcome }) => {
+                write!(f, "AppendEntriesResponse {term:?} r{round} ")?;
+                match outcome {
+                    Ok(match_index) => write!(f, "to {match_index:?}"),
+                    Err(mismatch) => write!(f, "rejected: {mismatch:?}"),
+                }
             }
-            Self::AppendEntriesResponse(AppendEntriesResponse {
-                term,
-                round,
-                outcome: Err(mismatch),
-            }) => {
-                write!(f, "AppendEntriesResponse {term:?} r{round} rejected: {mismatch:?}")
-            }
-            Self::InstallSnapshot(InstallSnapshot {
-                term,
-                last_included,
-                chunk_index,
-                chunk: _,
-                done,
-            }) => {
+            Self::InstallSnapshot(request) => {
+                let InstallSnapshot { term, last_included, chunk_index, chunk: _, done } = request;
                 let end = if *done { ", the last" } else { "" };
                 write!(f, "InstallSnapshot {term:?} {last_included:?} chunk {chunk_index}{end}")
             }
-            Self::InstallSnapshotResponse(InstallSnapshotResponse {
-                term,
-                last_included_index,
-                next_chunk,
-            }) => {
-                write!(
-                    f,
-                    "InstallSnapshotResponse {term:?} {last_included_index:?} next chunk {next_chunk}"
-                )
+            Self::InstallSnapshotResponse(response) => {
+                let InstallSnapshotResponse { term, last_included_index, next_chunk } = response;
+                write!(f, "InstallSnapshotResponse {term:?} {last_included_index:?}")?;
+                write!(f, " next chunk {next_chunk}")
             }
             Self::TimeoutNow { term } => write!(f, "TimeoutNow {term:?}"),
             Self::Propose(term, request_id, command) => {

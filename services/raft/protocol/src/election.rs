@@ -90,15 +90,11 @@ impl Raft {
         out: &mut Outbox<Self>,
     ) {
         let RequestVote { term, last_log, pre_vote, transfer } = request;
+        let response = |term, vote_granted| {
+            Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote })
+        };
         if !transfer && self.has_live_leader() {
-            return out.send(
-                from,
-                Message::RequestVoteResponse(RequestVoteResponse {
-                    term: self.current_term,
-                    vote_granted: false,
-                    pre_vote,
-                }),
-            );
+            return out.send(from, response(self.current_term, false));
         }
         let own = self.log.last();
         // The election restriction (3.6.1).
@@ -106,10 +102,7 @@ impl Raft {
         if pre_vote {
             let vote_granted = self.current_term < term && up_to_date;
             let term = if vote_granted { term } else { self.current_term };
-            return out.send(
-                from,
-                Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }),
-            );
+            return out.send(from, response(term, vote_granted));
         }
         if self.current_term < term {
             self.become_follower(term, None, out);
@@ -123,14 +116,7 @@ impl Raft {
             }
             self.restart_election_timer(out);
         }
-        out.send(
-            from,
-            Message::RequestVoteResponse(RequestVoteResponse {
-                term: self.current_term,
-                vote_granted,
-                pre_vote,
-            }),
-        );
+        out.send(from, response(self.current_term, vote_granted));
     }
 
     pub(crate) fn on_request_vote_response(

@@ -77,14 +77,8 @@ impl Raft {
                 self.apply(out);
             }
         }
-        out.send(
-            from,
-            Message::AppendEntriesResponse(AppendEntriesResponse {
-                term: self.current_term,
-                round,
-                outcome,
-            }),
-        );
+        let response = AppendEntriesResponse { term: self.current_term, round, outcome };
+        out.send(from, Message::AppendEntriesResponse(response));
         self.retry_read_index(out);
     }
 

@@ -9,7 +9,8 @@
 //! |---|---|---|
 //! | the RPCs and their responses | `message.rs` | figure 3.1 |
 //! | elections, pre-vote | `election.rs` | 3.4, 9.6 |
-//! | the leader's log, check quorum | `leader.rs`, `replication.rs`, `progress.rs` | 3.5, 6.2, 10.2 |
+//! | the leader's state | `leader.rs`, `progress.rs` | figure 3.1 |
+//! | log replication, check quorum | `replication.rs` | 3.5, 6.2, 10.2 |
 //! | the follower's log | `follower.rs` | 3.5 |
 //! | commands, responses, limits | `proposal.rs` | 6.3 |
 //! | linearizable reads: read index, leases | `read_index.rs` | 6.4 |

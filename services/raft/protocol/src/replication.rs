@@ -145,16 +145,8 @@ impl Raft {
             progress.on_sent(until, bytes);
             progress.sent_commit = leader_commit;
             let prev_log = EntryId { index: prev_index, term: prev_term };
-            out.send(
-                peer,
-                Message::AppendEntries(AppendEntries {
-                    term,
-                    prev_log,
-                    entries,
-                    leader_commit,
-                    round,
-                }),
-            );
+            let request = AppendEntries { term, prev_log, entries, leader_commit, round };
+            out.send(peer, Message::AppendEntries(request));
             sent = true;
         }
     }
@@ -175,10 +167,8 @@ impl Raft {
         };
         progress.sent_commit = leader_commit;
         let entries = Vec::new();
-        out.send(
-            peer,
-            Message::AppendEntries(AppendEntries { term, prev_log, entries, leader_commit, round }),
-        );
+        let request = AppendEntries { term, prev_log, entries, leader_commit, round };
+        out.send(peer, Message::AppendEntries(request));
     }
 
     pub(crate) fn send_commit_index(&mut self, peer: NodeId, out: &mut Outbox<Self>) {

@@ -126,20 +126,14 @@ impl Raft {
         }
         if last_included.index <= self.last_applied {
             let outcome = Ok(self.last_applied);
-            return out.send(
-                from,
-                Message::AppendEntriesResponse(AppendEntriesResponse {
-                    term: self.current_term,
-                    round: 0,
-                    outcome,
-                }),
-            );
+            let response = AppendEntriesResponse { term: self.current_term, round: 0, outcome };
+            return out.send(from, Message::AppendEntriesResponse(response));
         }
         if self.incoming.as_ref().is_none_or(|incoming| incoming.last != last_included) {
             self.incoming = Some(IncomingSnapshot::new(last_included));
         }
         let incoming = self.incoming.as_mut().expect("it was just created");
-        match incoming.receive(chunk_index, (chunk, done)) {
+        match incoming.receive(chunk_index, chunk, done) {
             Ok(true) => return self.install(from, out),
             Ok(false) => (),
             Err(_) => {
@@ -148,14 +142,12 @@ impl Raft {
             }
         }
         let next_chunk = self.incoming.as_ref().map_or(0, |incoming| incoming.next_chunk);
-        out.send(
-            from,
-            Message::InstallSnapshotResponse(InstallSnapshotResponse {
-                term: self.current_term,
-                last_included_index: last_included.index,
-                next_chunk,
-            }),
-        );
+        let response = InstallSnapshotResponse {
+            term: self.current_term,
+            last_included_index: last_included.index,
+            next_chunk,
+        };
+        out.send(from, Message::InstallSnapshotResponse(response));
     }
 
     fn install(&mut self, from: NodeId, out: &mut Outbox<Self>) {
@@ -177,14 +169,8 @@ impl Raft {
         out.notify(Notification::ConfigurationChanged(self.configuration().clone()));
         self.serve_applied_reads(out);
         let outcome = Ok(snapshot.last.index);
-        out.send(
-            from,
-            Message::AppendEntriesResponse(AppendEntriesResponse {
-                term: self.current_term,
-                round: 0,
-                outcome,
-            }),
-        );
+        let response = AppendEntriesResponse { term: self.current_term, round: 0, outcome };
+        out.send(from, Message::AppendEntriesResponse(response));
     }
 
     /// Keeps the log after the snapshot if it continues from there.

@@ -92,12 +92,13 @@ impl IncomingSnapshot {
     pub(crate) fn receive(
         &mut self,
         chunk_index: u64,
-        chunk: (SnapshotChunk, bool),
+        chunk: SnapshotChunk,
+        done: bool,
     ) -> Result<bool, &'static str> {
         if !(self.next_chunk..self.next_chunk + CHUNKS_LIMIT as u64).contains(&chunk_index) {
             return Ok(false);
         }
-        self.out_of_order.insert(chunk_index, chunk);
+        self.out_of_order.insert(chunk_index, (chunk, done));
         while let Some((chunk, done)) = self.out_of_order.remove(&self.next_chunk) {
             self.next_chunk += 1;
             match chunk {

@@ -87,7 +87,8 @@ macro_rules! requests {
 requests! {
     store.put(PutRequest) -> PutResponse, false, |it| it.session_sequence.is_some();
     store.delete(DeleteRequest) -> DeleteResponse, false, |it| it.session_sequence.is_some();
-    store.grant_lease(GrantLeaseRequest) -> GrantLeaseResponse, false, |it| it.session_sequence.is_some();
+    store.grant_lease(GrantLeaseRequest) -> GrantLeaseResponse, false,
+        |it| it.session_sequence.is_some();
     store.revoke_lease(RevokeLeaseRequest) -> RevokeLeaseResponse, false,
         |it| it.session_sequence.is_some();
     store.keep_lease_alive(KeepLeaseAliveRequest) -> KeepLeaseAliveResponse, false, |_| true;

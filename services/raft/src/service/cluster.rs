@@ -68,7 +68,9 @@ impl Service {
         };
         if found.cluster != *own {
             let other = found.cluster;
-            return reject(format!("{address}: this node is of cluster {other:?}, not {own:?}"));
+            return reject(format!(
+                "{address}: this node belongs to cluster {other:?}, not {own:?}"
+            ));
         }
         if found.id != id {
             return reject(format!("{address} is the address of node {}, not {id}", found.id));

@@ -299,7 +299,8 @@ impl PeerTransport {
         if both && initial_members != self.local.initial_members {
             let own = &self.local.initial_members;
             let message = format!(
-                "this node has the initial members {own}, not {initial_members}; all nodes need the same"
+                "this node has the initial members {own}, not {initial_members}; all nodes need \
+                 the same"
             );
             return Err(reject("OTHER_INITIAL_MEMBERS", message));
         }

@@ -198,7 +198,9 @@ impl Service {
         let mut shutdown = self.0.shutdown.clone();
         loop {
             tokio::select! {
-                () = shutdown.requested() => return self.0.watchers.end(request_id, shutting_down()),
+                () = shutdown.requested() => {
+                    return self.0.watchers.end(request_id, shutting_down());
+                }
                 status = self.wait_for_removal() => return self.0.watchers.end(request_id, status),
                 () = tokio::time::sleep(KEEP_ALIVE_INTERVAL) => (),
             }

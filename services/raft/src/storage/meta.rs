@@ -88,8 +88,8 @@ impl Meta {
         }
         if self.initial_members != owner.initial_members {
             bail!(
-                "data directory {path} was created with the initial members {}; this node has {}; \
-                 restore the original initial members (membership changes happen in the running \
+                "data directory {path} was created with other initial members ({}) than this node \
+                 has ({}); restore the original ones (membership changes happen in the running \
                  cluster), or set RAFT_DIRECTORY to an empty directory",
                 list(&self.initial_members),
                 list(&owner.initial_members)

@@ -285,7 +285,7 @@ pub(crate) fn decode_member(member: pb::Member) -> Parsed<(NodeId, Member)> {
         Ok(pb::member::MemberRole::Joining) => MemberRole::Joining,
         Ok(pb::member::MemberRole::Learner) => MemberRole::Learner,
         Ok(pb::member::MemberRole::Unspecified) | Err(_) => {
-            return Err(wrong("role", format!("{} is none", member.role)));
+            return Err(wrong("role", format!("{} is not a known value", member.role)));
         }
     };
     Ok((NodeId(member.id), Member { address: address(&member.address)?, role }))

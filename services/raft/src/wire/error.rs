@@ -51,7 +51,7 @@ pub(crate) fn decode_error(error: &pb::Error) -> Parsed<Error> {
         // Each node checks the requests of its own clients, so this is a difference in versions.
         Ok(Reason::Invalid) => Error::Invalid("command", "contradicts the limits of the leader"),
         Ok(Reason::Unspecified) | Err(_) => {
-            return Err(wrong("reason", format!("{} is none", error.reason)));
+            return Err(wrong("reason", format!("{} is not a known value", error.reason)));
         }
     })
 }

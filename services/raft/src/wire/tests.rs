@@ -129,8 +129,8 @@ fn every_chunk() -> Vec<SnapshotChunk> {
 }
 
 #[test]
-fn messages_survive_a_round_trip() {
-    let (term, index, request_id) = (Term(5), Index(4), RequestId(u64::MAX));
+fn rpcs_survive_a_round_trip() {
+    let (term, index) = (Term(5), Index(4));
     for (pre_vote, transfer) in [(false, false), (true, false), (false, true)] {
         assert_round_trip(&Message::RequestVote(RequestVote {
             term,
@@ -192,6 +192,11 @@ fn messages_survive_a_round_trip() {
         next_chunk: 6,
     }));
     assert_round_trip(&Message::TimeoutNow { term });
+}
+
+#[test]
+fn forwarded_requests_survive_a_round_trip() {
+    let (term, index, request_id) = (Term(5), Index(4), RequestId(u64::MAX));
     for action in every_action() {
         assert_round_trip(&Message::Propose(term, request_id, command(action)));
     }

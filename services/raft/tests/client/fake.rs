@@ -208,7 +208,8 @@ implement! {
             let (key, value) = (key[..].into(), value[..].into());
             let action = Action::Put { key, value, lease: None, condition: Condition::Always };
             let put = |state: &mut State| {
-                let StoreResponse::Put { version, previous } = state.apply(session_sequence, action)? else {
+                let response = state.apply(session_sequence, action)?;
+                let StoreResponse::Put { version, previous } = response else {
                     panic!("it has no condition")
                 };
                 let (version, previous) = (version.0, previous.map(|previous| previous.0));
@@ -220,7 +221,8 @@ implement! {
         async fn get(&self, request: Request<pb::GetRequest>) -> Reply<pb::GetResponse> {
             let pb::GetRequest { key, stale, route } = request.into_inner();
             let read = |state: &mut State| {
-                let StoreResponse::Item(item) = state.store.query(&Query::Get(key[..].into())) else {
+                let response = state.store.query(&Query::Get(key[..].into()));
+                let StoreResponse::Item(item) = response else {
                     panic!("a get returns an item")
                 };
                 let item = item.map(|item| pb::Item {

@@ -136,7 +136,7 @@ async fn member_is_added_only_if_its_node_responds() {
         (8, "nonsense", "not a host and port"),
         (8, &nowhere, "start node 8 there"),
         (1, cluster.address(2), "is the address of node 2, not 1"),
-        (1, other_cluster.address(1), "is of cluster \"other\""),
+        (1, other_cluster.address(1), "belongs to cluster \"other\""),
     ] {
         let add = pb::AddMemberRequest { id, address: address.into(), ..<_>::default() };
         let error = cluster.client().send(add).await.unwrap_err();
