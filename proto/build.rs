@@ -1,4 +1,4 @@
-//! Compiles every .proto file under this folder with protox, so that no `protoc` is needed, and
+//! Compiles every .proto file under this directory with protox, so that no `protoc` is needed, and
 //! keeps the descriptor set for reflection.
 
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     files.sort();
     let descriptors = protox::compile(&files, ["."])?;
-    // The build script gets its output folder only through this variable.
+    // The build script gets its output directory only through this variable.
     #[allow(clippy::disallowed_methods)]
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
@@ -23,8 +23,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
             collect(&path, files)?;

@@ -14,7 +14,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup component add clippy rustfmt
-      # Root, because it installs packages and cuts the networks of containers.
+      # Root, because it installs packages and partitions the networks of containers.
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
 
   archives:

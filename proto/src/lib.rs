@@ -37,15 +37,15 @@ pub mod ensemble {
         raft,
         /// A hash ring.
         chord,
-        /// A group that spreads rumors.
+        /// Gossip: epidemic dissemination.
         gossip,
         /// A job runner.
         tasks,
         /// A text service.
         text,
-        /// Which processes there are.
+        /// Group membership and failure detection.
         membership,
-        /// Numbers and their squares.
+        /// A pipeline that squares numbers.
         pipeline,
         /// A distributed lock.
         tokenring,

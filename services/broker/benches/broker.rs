@@ -75,8 +75,8 @@ impl Side {
             let output = tokio::task::spawn_blocking(move || command.output()).await??;
             let error = String::from_utf8_lossy(&output.stderr);
             ensure!(output.status.success(), "the clients failed: {error}");
-            let answered = String::from_utf8(output.stdout)?.trim().parse()?;
-            Ok(Tally { seconds, answered, ..Tally::default() })
+            let completed = String::from_utf8(output.stdout)?.trim().parse()?;
+            Ok(Tally { seconds, completed, ..Tally::default() })
         };
         self.rounds.run(round).await
     }
@@ -110,7 +110,7 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     let [ours, peer] = sides.map(|side| side.rounds);
     let title = format!("{clients} libzmq clients, {window} requests in flight each, 2 workers");
     let mut section = Section::new(title, "the proxy of libzmq");
-    section.add(ours.beside(&peer, "replies").goal(Goal::RatioAtLeast(goal)));
+    section.add(ours.compare_with(&peer, "replies").goal(Goal::RatioAtLeast(goal)));
     let [cost, peer_cost] = [&ours, &peer].map(|rounds| rounds.cost_us()[0]);
     section.add(Figure::new("CPU time per reply", "µs", cost).against(peer_cost));
     Ok(vec![section])

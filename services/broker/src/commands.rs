@@ -78,8 +78,8 @@ impl Run for Broker {
             command::bytes::put(&mut json, "reply", &reply);
             // A binary reply is escaped, so that no byte is lost.
             let text =
-                String::from_utf8(reply).unwrap_or_else(|it| command::bytes::shown(it.as_bytes()));
-            session.answer(text, json).await;
+                String::from_utf8(reply).unwrap_or_else(|it| command::bytes::escape(it.as_bytes()));
+            session.respond(text, json).await;
         }
         Ok(())
     }

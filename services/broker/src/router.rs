@@ -161,7 +161,7 @@ impl Router {
         self.connections.remove(&(port, peer));
         if let Some(service) = self.queue.leave(now, peer) {
             let service = String::from_utf8_lossy(&service);
-            self.events.tell(&format!("worker {peer} for {service} has left"));
+            self.events.publish(&format!("worker {peer} for {service} has left"));
         }
         self.send_effects();
     }
@@ -275,7 +275,7 @@ impl Router {
             (Some(READY_REQUEST), Ok(body)) => {
                 let service = service_name(&body);
                 let name = String::from_utf8_lossy(&service);
-                self.events.tell(&format!("worker {worker} for {name} has joined"));
+                self.events.publish(&format!("worker {worker} for {name} has joined"));
                 self.queue.join(now, worker, service);
             }
             (Some(READY_REQUEST), Err(reason)) => tracing::warn!(worker, reason, "cannot join"),
@@ -327,7 +327,7 @@ impl Router {
     fn on_legacy_reply(&mut self, body: Result<Vec<Bytes>, String>) {
         let body = body.unwrap_or_else(|reason| {
             self.dropped += 1;
-            self.events.tell(&reason);
+            self.events.publish(&reason);
             error(&reason)
         });
         match self.correlator.route(&body, |id| self.queue.is_pending(id)) {
@@ -420,7 +420,7 @@ impl Router {
             let queued = subscriber.outbox.bytes();
             if queued >= limit {
                 if subscriber.dropped == 0 {
-                    self.events.tell(&format!(
+                    self.events.publish(&format!(
                         "dropping messages for subscriber {peer}: its unread messages exceed \
                          BROKER_MAX_QUEUE_BYTES={limit}"
                     ));
@@ -431,7 +431,7 @@ impl Router {
             }
             if queued == 0 && subscriber.dropped > 0 {
                 let dropped = std::mem::take(&mut subscriber.dropped);
-                self.events.tell(&format!("subscriber {peer} has caught up; it lost {dropped}"));
+                self.events.publish(&format!("subscriber {peer} has caught up; it lost {dropped}"));
             }
             subscriber.outbox.push(encoded.clone());
         }

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use fault_test::{CallInProgress, CheckResult, Client, Failure, History, NemesisConfig, Workload};
+use fault_test::{
+    CheckResult, Client, Failure, History, NemesisConfig, PendingOperation, Workload,
+};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -27,9 +29,9 @@ pub static WORKLOAD: Workload = Workload {
     about: "Clients send several `isprime` and `gcd` requests at once.",
     client: |client| Box::pin(run_client(client)),
     finish: None,
-    judge: check_history,
-    faults: NemesisConfig {
-        at_once: |nodes| nodes,
+    check: check_history,
+    nemesis: NemesisConfig {
+        max_faulty: |nodes| nodes,
         is_target: |view| view["service_port"].is_u64(),
         ..NemesisConfig::of_processes("broker")
     },
@@ -86,7 +88,7 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
 async fn send_all(
     client: &Client,
     broker: &mut Connection,
-    calls: &mut BTreeMap<Bytes, (String, CallInProgress)>,
+    calls: &mut BTreeMap<Bytes, (String, PendingOperation)>,
 ) -> io::Result<()> {
     for (id, (line, _)) in &*calls {
         broker.send(&[id.clone(), Bytes::new()], &[line.clone().into()]).await?;
@@ -96,8 +98,8 @@ async fn send_all(
         let reply = frames.last().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
         match frames.first().and_then(|id| calls.remove(id)) {
             Some((_, call)) if reply.starts_with("error: ") => call.failed(reply),
-            Some((_, call)) => call.answered(reply),
-            None => client.begin("nothing", json!({})).answered(reply),
+            Some((_, call)) => call.succeeded(reply),
+            None => client.begin("nothing", json!({})).succeeded(reply),
         }
     }
     Ok(())

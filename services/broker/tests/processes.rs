@@ -334,7 +334,7 @@ async fn commands_print_the_output_of_the_course_document() {
     let _gcd = broker.start_legacy_gcd();
     assert_eq!(shell.succeed("gcd 12 18").await.text, "gcd for 12 18 is 6\n");
     let checked = shell.succeed("check --during 0.5").await;
-    assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+    assert_eq!(checked.json[0][0]["passed"], true, "{checked:?}");
 }
 
 #[tokio::test]

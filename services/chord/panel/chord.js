@@ -4,7 +4,7 @@
 import { angle, arc, bent, fingers, point, ring, spread } from "./geometry.js";
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
-import { count, cut, short, some, span } from "/page/format.js";
+import { count, truncate, short, some, span } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { clamp, list, number, place, record, text } from "/page/values.js";
@@ -57,7 +57,7 @@ export class Drawing {
         const parts = {
           dot: svg("circle.node-dot", { r: 3.5 }),
           stem: svg("line.stem"),
-          caption: svg("text.token-role", { "text-anchor": "middle", dy: "0.35em" }),
+          caption: svg("text.glyph-role", { "text-anchor": "middle", dy: "0.35em" }),
         };
         return { node: svg("g", parts.stem, parts.dot, parts.caption), ...parts };
       },
@@ -219,7 +219,7 @@ export class Drawing {
         : member.node.view === null
           ? ""
           : phase !== "" && phase !== "member"
-            ? cut(phase, 10)
+            ? truncate(phase, 10)
             : some(member.view.keys, "key"),
     );
   }
@@ -258,9 +258,9 @@ export class Drawing {
     const known = new Set(this.seenActions ?? state.actions);
     this.seenActions = state.actions;
     if (jumped) return;
-    const isLookup = (action) => action.system === "chord" && list(action.answer.path).length > 0;
+    const isLookup = (action) => action.system === "chord" && list(action.response.path).length > 0;
     const latest = state.actions.findLast((action) => !known.has(action) && isLookup(action));
-    if (latest) this.showLookup(latest.answer);
+    if (latest) this.showLookup(latest.response);
   }
 
   /** Draws the path of a lookup from the response of a command. */
@@ -273,7 +273,7 @@ export class Drawing {
           "li",
           { "data-hop": at, "data-responded": hop.responded !== false ? "yes" : "no" },
           element("b", short(text(hop.id, "?"), 22)),
-          ` ${cut(text(hop.reason), 60)}`,
+          ` ${truncate(text(hop.reason), 60)}`,
           element(
             "span.soft.numbers",
             hop.responded === false

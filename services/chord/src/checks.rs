@@ -108,7 +108,7 @@ impl Checks for ChordChecks {
             node.seen = steady;
             self.has_new_observations = true;
             if let Some(view) = &view {
-                self.own_interval.judge(at, view.interval_violation());
+                self.own_interval.check(at, view.interval_violation());
             }
             node.view = view;
         }
@@ -146,7 +146,7 @@ impl Checks for ChordChecks {
         let check = |verdict: &mut Verdict, violations: Vec<String>, is_certain: bool| {
             if violations.is_empty() || is_certain {
                 let evidence = |violation| format!("{violation} (no changes since {since})");
-                verdict.judge(at, violations.into_iter().map(evidence));
+                verdict.check(at, violations.into_iter().map(evidence));
             }
         };
         let one_ring = [invariants.one_ring(), invariants.successors()].concat();

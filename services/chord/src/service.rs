@@ -166,7 +166,7 @@ impl Service {
         let Some(registry) = &self.0.node.registry else { return std::future::pending().await };
         let renewing = registry.renew(&self.0.node, &self.0.inbox);
         let rejection = tokio::select! {
-            rejection = Span::quiet().scope(renewing) => rejection,
+            rejection = Span::unsampled().scope(renewing) => rejection,
             // A renewal after the deregistration would register the node again.
             () = wait_until_true(&self.0.leaving) => return std::future::pending().await,
         };
@@ -206,7 +206,7 @@ impl Service {
             Event::Counted(nodes) => format!("counted {nodes} nodes on the ring"),
             Event::OffRing => "is not on the ring that it counted".to_owned(),
         };
-        self.0.events.tell(&text);
+        self.0.events.publish(&text);
     }
 }
 
@@ -237,7 +237,7 @@ impl EffectHandler<Chord> for Service {
                 if let Err(error) = outcome {
                     self.0.metrics.count_failed(error);
                 }
-                self.0.callers.settle(request_id, outcome);
+                self.0.callers.complete(request_id, outcome);
             }
             Notification::Joined(joined) => self.on_joined(&joined),
             Notification::Left => {

@@ -4,7 +4,7 @@
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use chord_protocol::{
     Hop, Id, IdSpace, KEY_LIMIT, Key, PAGE_KEYS, Peer, Reason, VALUE_LIMIT, Value,
 };
@@ -16,10 +16,10 @@ const ADDRESS_LIMIT: usize = 255;
 
 /// Validates an address of the form `host:port`.
 pub(crate) fn address(field: &str, text: &str) -> Parsed<Arc<str>> {
-    let invalid = |reason: &str| Err(wrong(field, format!("{text:?} {reason}")));
+    let invalid = |reason: &str| Err(field_error(field, format!("{text:?} {reason}")));
     if text.len() > ADDRESS_LIMIT {
         let reason = format!("{} bytes; at most {ADDRESS_LIMIT}", text.len());
-        return Err(wrong(field, reason));
+        return Err(field_error(field, reason));
     }
     let Some((host, port)) = text.rsplit_once(':') else {
         return invalid("is not a host and port, such as 127.0.0.1:5001");
@@ -42,20 +42,20 @@ pub(crate) fn id(field: &str, number: u64, id_space: IdSpace) -> Parsed<Id> {
     if id_space.contains(id) {
         return Ok(id);
     }
-    Err(wrong(field, format!("{number}; ids have {} bits: 0 to {last}", id_space.bits())))
+    Err(field_error(field, format!("{number}; ids have {} bits: 0 to {last}", id_space.bits())))
 }
 
 /// Copies the bytes, so that a stored key does not keep the whole request in memory.
 fn copy(field: &str, bytes: &[u8], limit: usize) -> Parsed<Key> {
     match bytes.len() <= limit {
         true => Ok(Key::copy_from_slice(bytes)),
-        false => Err(wrong(field, format!("{} bytes; at most {limit}", bytes.len()))),
+        false => Err(field_error(field, format!("{} bytes; at most {limit}", bytes.len()))),
     }
 }
 
 pub(crate) fn key(bytes: &[u8]) -> Parsed<Key> {
     match bytes.is_empty() {
-        true => Err(wrong("key", "empty")),
+        true => Err(field_error("key", "empty")),
         false => copy("key", bytes, KEY_LIMIT),
     }
 }
@@ -75,7 +75,7 @@ pub(crate) fn cursor(after: &pb::ItemKey, ring: &RingConfig) -> Parsed<(Id, Key)
     let expected = ring.key(&key);
     match key.is_empty() || expected == id {
         true => Ok((id, key)),
-        false => Err(wrong("id", format!("{id}, but {expected} is the id of the key"))),
+        false => Err(field_error("id", format!("{id}, but {expected} is the id of the key"))),
     }
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn limit(limit: u32) -> Parsed<usize> {
     match limit as usize {
         0 => Ok(PAGE_KEYS),
         limit @ 1..=PAGE_KEYS => Ok(limit),
-        limit => Err(wrong("limit", format!("{limit}; at most {PAGE_KEYS}"))),
+        limit => Err(field_error("limit", format!("{limit}; at most {PAGE_KEYS}"))),
     }
 }
 
@@ -131,7 +131,7 @@ mod tests {
             "é:1", "[]:1", "[::1:1", "::1:1", "a\n:1", &long,
         ];
         for text in wrong {
-            assert_eq!(address("address", text).unwrap_err().0, "address", "{text:?}");
+            assert_eq!(address("address", text).unwrap_err().field, "address", "{text:?}");
         }
         let long = format!("{}:1", "a".repeat(253));
         for text in ["a:1", "10.0.0.1:65535", "[::1]:5000", "chord-0.chord_x.svc:5000", &long] {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fault_test::{
-    Call, CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Violation, Workload,
+    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Operation, Violation, Workload,
 };
 use rand::Rng as _;
 use serde_json::{Value, json};
@@ -27,15 +27,15 @@ pub static WORKLOAD: Workload = Workload {
     about: "Clients save keys and find them again. In the end, all saved keys are read.",
     client: |client| Box::pin(save_and_find(client)),
     finish: Some(|client| Box::pin(read_saved(client))),
-    judge: |history| vec![no_lost_keys(history), returns_saved_values(history)],
-    faults: NemesisConfig {
+    check: |history| vec![no_lost_keys(history), returns_saved_values(history)],
+    nemesis: NemesisConfig {
         role: "chord-node",
         kinds: FaultKind::ALL,
         // Each key is on three nodes.
-        at_once: |nodes| nodes.saturating_sub(1).min(2),
+        max_faulty: |nodes| nodes.saturating_sub(1).min(2),
         is_target: |_| false,
         // Everything is in memory: the keys have to be copied again.
-        repair: Duration::from_secs(5),
+        recovery_time: Duration::from_secs(5),
     },
     bugs: bugs::BUGS,
 };
@@ -59,7 +59,7 @@ async fn save_and_find(mut client: Client) -> Result<(), Failure> {
             let name = format!("{}/{key}", client.run());
             let call = client.begin("save", json!({ "key": key }));
             match ring.save(name.as_bytes(), value(&key).as_bytes(), false, None).await {
-                Ok(done) => call.answered(json!({ "saved": done.outcome })),
+                Ok(done) => call.succeeded(json!({ "saved": done.outcome })),
                 Err(Error::Unknown(reason)) => call.unknown(reason),
                 Err(error) => call.failed(error),
             }
@@ -67,7 +67,7 @@ async fn save_and_find(mut client: Client) -> Result<(), Failure> {
             let key = format!("{}.{}", client.number, client.random.random_range(1..=saved));
             let call = client.begin("find", json!({ "key": key }));
             match find(&ring, client.run(), &key).await {
-                Ok(found) => call.answered(found),
+                Ok(found) => call.succeeded(found),
                 Err(error) => call.failed(error),
             }
         }
@@ -86,7 +86,7 @@ async fn read_saved(client: Client) -> Result<(), Failure> {
     let ring = connect(&client)?;
     let until = Instant::now() + REPAIR_TIMEOUT;
     let history = client.history();
-    let mut keys: Vec<_> = history.answered("save").map(|(_, call, _)| key(call)).collect();
+    let mut keys: Vec<_> = history.succeeded("save").map(|(_, call, _)| key(call)).collect();
     while !keys.is_empty() {
         let is_last = until <= Instant::now();
         let mut missing = Vec::new();
@@ -94,7 +94,7 @@ async fn read_saved(client: Client) -> Result<(), Failure> {
             let found = find(&ring, client.run(), key).await;
             match found {
                 Ok(found) if is_last || found["found"].is_string() => {
-                    client.begin("read", json!({ "key": key })).answered(found);
+                    client.begin("read", json!({ "key": key })).succeeded(found);
                 }
                 Err(error) if is_last => client.begin("read", json!({ "key": key })).failed(error),
                 Ok(_) | Err(_) => missing.push(key),
@@ -106,17 +106,17 @@ async fn read_saved(client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn key(call: &Call) -> &str {
+fn key(call: &Operation) -> &str {
     call.input["key"].as_str().unwrap_or_default()
 }
 
 fn no_lost_keys(history: &History) -> CheckResult {
-    let read = history.answered("read");
+    let read = history.succeeded("read");
     let read =
         read.map(|(index, call, response)| (key(call), (index, response["found"].is_string())));
     let read: BTreeMap<_, _> = read.collect();
     let (mut checked, mut violation) = (0, None);
-    for (index, call, _) in history.answered("save").filter(|_| !read.is_empty()) {
+    for (index, call, _) in history.succeeded("save").filter(|_| !read.is_empty()) {
         checked += 1;
         let (reason, read_index) = match read.get(key(call)) {
             Some((_, true)) => continue,
@@ -127,7 +127,7 @@ fn no_lost_keys(history: &History) -> CheckResult {
         };
         violation = violation.or_else(|| {
             let calls = [index].into_iter().chain(read_index).collect();
-            Some(Violation { reason: format!("{} {reason}", key(call)), calls })
+            Some(Violation { reason: format!("{} {reason}", key(call)), operations: calls })
         });
     }
     let title = "No saved key is lost while fewer than three nodes fail at once";

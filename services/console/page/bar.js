@@ -9,7 +9,7 @@ export class Bar {
     const root = byId("top");
     root.hidden = false;
     this.last = {};
-    [this.range, this.wrong] = [byId("scrubber"), byId("history-error")];
+    [this.range, this.errorText] = [byId("scrubber"), byId("history-error")];
     this.tabs = new Keyed(
       byId("tabs"),
       (key) =>
@@ -20,14 +20,14 @@ export class Bar {
             "data-tab": key,
           }),
         ),
-      (made, item) => this.tab(made.firstChild, item),
+      (row, item) => this.tab(row.firstChild, item),
     ).inOrder();
     byId("play").onclick = () => (history.mode === "paused" ? history.play() : history.pause());
     this.range.oninput = () => {
-      const tape = history.shown;
-      if (!tape) return;
+      const recording = history.shown;
+      if (!recording) return;
       if (history.mode === "playing") history.mode = "paused";
-      history.seek(tape.from + (this.range.value / 1000) * (tape.to - tape.from));
+      history.seek(recording.from + (this.range.value / 1000) * (recording.to - recording.from));
     };
     byId("speed").onchange = ({ target }) => {
       history.speed = Number(target.value);
@@ -58,12 +58,12 @@ export class Bar {
     const [file] = chooser.files;
     chooser.value = "";
     if (!file) return;
-    this.wrong.hidden = true;
+    this.errorText.hidden = true;
     try {
       history.open(file.name, await file.text());
     } catch (error) {
-      this.wrong.hidden = false;
-      setText(this.wrong, `${file.name}: ${error.message}`);
+      this.errorText.hidden = false;
+      setText(this.errorText, `${file.name}: ${error.message}`);
     }
   }
 
@@ -74,7 +74,9 @@ export class Bar {
 
   update(app, seen) {
     const name = app.view?.name;
-    const broken = [...app.state.guarantees.values()].filter((each) => each.holds === false).length;
+    const failed = [...app.state.guarantees.values()].filter(
+      (each) => each.passed === false,
+    ).length;
     const tabs = [
       ["overview", "Overview"],
       ...seen.map((each) => [each, title(each)]),
@@ -84,14 +86,14 @@ export class Bar {
     this.tabs.show(
       tabs.map(([key, label]) => [
         key,
-        { label, active: key === name, alarm: key === "guarantees" && broken > 0 },
+        { label, active: key === name, alarm: key === "guarantees" && failed > 0 },
       ]),
     );
     this.connection(app);
-    this.showGuarantees(app, broken);
-    this.tape(app.history);
+    this.showGuarantees(app, failed);
+    this.recording(app.history);
     const view = tabs.find(([key]) => key === name)?.[1] ?? "Ensemble";
-    document.title = `${broken > 0 ? "● " : ""}${view} · Ensemble console`;
+    document.title = `${failed > 0 ? "● " : ""}${view} · Ensemble console`;
   }
 
   connection({ history, announce }) {
@@ -101,7 +103,7 @@ export class Bar {
     else if (history.mode === "playing") [state, text] = ["past", "Playing"];
     else if (history.mode === "paused") [state, text] = ["past", "Paused"];
     else if (stream.locked) [state, text] = ["stale", "Token required"];
-    else if (stream.heard === 0) [state, text] = ["waiting", "Connecting…"];
+    else if (stream.lastEventAt === 0) [state, text] = ["waiting", "Connecting…"];
     else if (stream.stale || (!stream.connected && stream.silence() > 2500)) {
       [state, text] = ["stale", `Stale for ${age(stream.silence())}`];
     }
@@ -121,48 +123,53 @@ export class Bar {
     this.last.state = state;
   }
 
-  showGuarantees(app, broken) {
+  showGuarantees(app, failed) {
     const all = [...app.state.guarantees.values()];
-    const judged = all.filter((each) => each.holds !== null);
-    const state = broken > 0 ? "broken" : judged.length > 0 ? "holds" : "none";
+    const checked = all.filter((each) => each.passed !== null);
+    const state = failed > 0 ? "failed" : checked.length > 0 ? "passed" : "inconclusive";
     const pill = byId("guarantee-summary");
     set(pill, { "data-state": state });
     if (this.last.guarantee !== state) {
       pill.firstElementChild.replaceChildren(
-        icon(state === "broken" ? "cross" : state === "holds" ? "check" : "dots"),
+        icon(state === "failed" ? "cross" : state === "passed" ? "check" : "dots"),
       );
-      if (state === "broken" && this.last.guarantee !== undefined) {
-        const first = all.find((each) => each.holds === false);
+      if (state === "failed" && this.last.guarantee !== undefined) {
+        const first = all.find((each) => each.passed === false);
         app.announce(`A guarantee is violated: ${first.title}.`);
       }
       this.last.guarantee = state;
     }
-    setText(
-      pill.lastElementChild,
-      broken > 0
-        ? `${some(broken, "guarantee")} violated`
-        : judged.length > 0
-          ? `${some(judged.length, "guarantee")} ${judged.length === 1 ? "holds" : "hold"}`
-          : "No guarantees checked",
-    );
+    const summary =
+      failed > 0
+        ? `${some(failed, "check")} failed`
+        : checked.length > 0
+          ? `${some(checked.length, "check")} passed`
+          : "No guarantees checked";
+    setText(pill.lastElementChild, summary);
   }
 
-  tape(history) {
-    const tape = history.shown;
+  recording(history) {
+    const recording = history.shown;
     const live = history.mode === "live";
     // An idle cluster sends no frames: the clock advances while the connection is alive.
     const advances = live && this.last.state === "live";
-    const at = advances ? history.now() : live ? (tape?.to ?? 0) : history.at;
-    if (tape) {
-      const part = !live && tape.to > tape.from ? (at - tape.from) / (tape.to - tape.from) : 1;
+    const at = advances ? history.now() : live ? (recording?.to ?? 0) : history.at;
+    if (recording) {
+      const part =
+        !live && recording.to > recording.from
+          ? (at - recording.from) / (recording.to - recording.from)
+          : 1;
       if (document.activeElement !== this.range || !this.range.matches(":active")) {
         this.range.value = String(Math.round(part * 1000));
       }
       set(this.range, { "aria-valuetext": clock(at) });
     }
-    set(this.range, { disabled: !tape });
-    const ago = tape && !live ? tape.to - at : 0;
-    setText(byId("moment"), tape ? `${clock(at)}${ago > 500 ? ` · ${age(ago)} back` : ""}` : "–");
+    set(this.range, { disabled: !recording });
+    const ago = recording && !live ? recording.to - at : 0;
+    setText(
+      byId("moment"),
+      recording ? `${clock(at)}${ago > 500 ? ` · ${age(ago)} back` : ""}` : "–",
+    );
     const picture = history.mode === "paused" ? "play" : "pause";
     if (this.last.picture !== picture) {
       this.last.picture = picture;

@@ -150,7 +150,7 @@ class Input {
   constructor(argument) {
     this.kind = text(argument.kind);
     this.option = text(argument.option);
-    this.many = argument.many === true;
+    this.total = argument.total === true;
     const label = this.option || text(argument.name).toUpperCase();
     this.input = this.create(argument);
     this.element = field(label, this.input);
@@ -182,7 +182,7 @@ class Input {
     if (this.kind === "flag") return this.input.checked ? [this.option] : [];
     const value = this.input.files ? this.input.files[0]?.name : this.input.value;
     if (!value) return [];
-    const values = this.many && !this.option ? value.split(/\s+/).filter(Boolean) : [value];
+    const values = this.total && !this.option ? value.split(/\s+/).filter(Boolean) : [value];
     return this.option ? [this.option, ...values] : values;
   }
 

@@ -4,26 +4,26 @@
 const SVG = "http://www.w3.org/2000/svg";
 
 function build(create, selector, rest) {
-  const [tag, ...marks] = selector.split(/(?=[.#])/);
-  const made = create(tag);
-  for (const mark of marks) {
-    if (mark[0] === "#") made.id = mark.slice(1);
-    else made.classList.add(mark.slice(1));
+  const [tag, ...suffixes] = selector.split(/(?=[.#])/);
+  const target = create(tag);
+  for (const suffix of suffixes) {
+    if (suffix[0] === "#") target.id = suffix.slice(1);
+    else target.classList.add(suffix.slice(1));
   }
   const [attributes, ...children] = rest[0]?.constructor === Object ? rest : [{}, ...rest];
   for (const [name, value] of Object.entries(attributes)) {
     if (value === null || value === undefined || value === false) continue;
-    if (name.startsWith("on")) made.addEventListener(name.slice(2), value);
+    if (name.startsWith("on")) target.addEventListener(name.slice(2), value);
     else if (name === "style")
-      for (const [property, to] of Object.entries(value)) made.style.setProperty(property, to);
-    else made.setAttribute(name, value === true ? "" : String(value));
+      for (const [property, to] of Object.entries(value)) target.style.setProperty(property, to);
+    else target.setAttribute(name, value === true ? "" : String(value));
   }
-  made.append(
+  target.append(
     ...children
       .flat(Infinity)
       .filter((child) => child !== null && child !== undefined && child !== false),
   );
-  return made;
+  return target;
 }
 
 /**
@@ -41,23 +41,23 @@ export const svg = (selector, ...rest) =>
 export const byId = (id) => document.getElementById(id);
 
 /** Sets text only if it differs. */
-export function setText(made, text) {
+export function setText(target, text) {
   const to = String(text);
-  if (made.textContent !== to) made.textContent = to;
-  return made;
+  if (target.textContent !== to) target.textContent = to;
+  return target;
 }
 
 /** Sets attributes only if they differ; null removes one. */
-export function set(made, attributes) {
+export function set(target, attributes) {
   for (const [name, value] of Object.entries(attributes)) {
     if (value === null || value === undefined || value === false) {
-      if (made.hasAttribute(name)) made.removeAttribute(name);
+      if (target.hasAttribute(name)) target.removeAttribute(name);
     } else {
       const to = value === true ? "" : String(value);
-      if (made.getAttribute(name) !== to) made.setAttribute(name, to);
+      if (target.getAttribute(name) !== to) target.setAttribute(name, to);
     }
   }
-  return made;
+  return target;
 }
 
 /**
@@ -65,15 +65,15 @@ export function set(made, attributes) {
  * order.
  */
 export class Keyed {
-  constructor(parent, make, update = () => {}, leave = (made) => made.remove()) {
-    Object.assign(this, { parent, make, update, leave, made: new Map() });
+  constructor(parent, make, update = () => {}, leave = (target) => target.remove()) {
+    Object.assign(this, { parent, make, update, leave, elements: new Map() });
   }
 
   show(items) {
-    const there = new Set();
+    const keys = new Set();
     let before = null;
     for (const [key, item] of items) {
-      there.add(key);
+      keys.add(key);
       let child = this.elements.get(key);
       if (!child) {
         child = this.make(key, item);
@@ -87,7 +87,7 @@ export class Keyed {
       this.update(child, item, key);
     }
     for (const [key, child] of this.elements) {
-      if (there.has(key)) continue;
+      if (keys.has(key)) continue;
       this.elements.delete(key);
       this.leave(child.node ?? child);
     }
@@ -127,9 +127,9 @@ export function field(label, input) {
   return element("label.field", element("span.field-label", label), input);
 }
 
-/** Whether the viewer asked for less motion. */
-const still = window.matchMedia("(prefers-reduced-motion: reduce)");
-export const reduced = () => still.matches;
+/** Whether the viewer prefers reduced motion. */
+const motionQuery = window.matchMedia("(prefers-reduced-motion: reduce)");
+export const reduced = () => motionQuery.matches;
 
 // Sizes are cached and read only on resize, because reading one after any other change forces the
 // browser to compute styles and layout.
@@ -157,18 +157,18 @@ export function unit() {
 }
 
 /** The inner width of an element in whole px. */
-export function widthOf(made) {
-  if (!widths.has(made)) {
-    watching.observe(made);
-    widths.set(made, made.clientWidth);
+export function widthOf(target) {
+  if (!widths.has(target)) {
+    watching.observe(target);
+    widths.set(target, target.clientWidth);
   }
-  return widths.get(made);
+  return widths.get(target);
 }
 
 const PATHS = {
   pause: "M6 4h4v16H6zM14 4h4v16h-4z",
   play: "M7 4l13 8-13 8z",
-  cut: "M4 4l16 16M20 4L4 20",
+  partition: "M4 4l16 16M20 4L4 20",
   delay: "M12 7v6l4 2M12 3a9 9 0 1 0 .01 0",
   drop: "M4 12h3m3 0h2m3 0h1m3 0h1M9 6l6 12",
   crown: "M3 18V7l5 4 4-7 4 7 5-4v11z",

@@ -8,11 +8,11 @@ export class Feed {
   constructor({
     heading = "Events",
     empty = "Nothing yet.",
-    most = 12,
+    max = 12,
     id = "feed",
     newestLast = false,
   } = {}) {
-    Object.assign(this, { most, newestLast });
+    Object.assign(this, { max, newestLast });
     this.list = element("ol.feed", { id });
     this.empty = element("p.soft", empty);
     this.element = element(
@@ -35,7 +35,7 @@ export class Feed {
     ]
       .reverse()
       .sort((a, b) => b.at - a.at)
-      .slice(0, this.most);
+      .slice(0, this.max);
     if (this.newestLast) all.reverse();
     this.empty.hidden = all.length > 0;
     this.keyed.show(all.map((item) => [item, item]));

@@ -41,7 +41,7 @@ export class Flights {
   }
 
   step(time) {
-    const calm = reduced();
+    const isReduced = reduced();
     for (const flight of this.all) {
       const part = (time - flight.start) / flight.lasts;
       if (part < 0) continue;
@@ -51,7 +51,7 @@ export class Flights {
         if (part >= 1) flight.done?.();
         continue;
       }
-      const eased = calm ? 0.72 : part < 0.5 ? 2 * part * part : 1 - (2 - 2 * part) ** 2 / 2;
+      const eased = isReduced ? 0.72 : part < 0.5 ? 2 * part * part : 1 - (2 - 2 * part) ** 2 / 2;
       const x = flight.from.x + (flight.to.x - flight.from.x) * eased;
       const y = flight.from.y + (flight.to.y - flight.from.y) * eased;
       flight.dot.setAttribute("transform", `translate(${x.toFixed(1)} ${y.toFixed(1)})`);

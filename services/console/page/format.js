@@ -61,17 +61,17 @@ export function bytes(value) {
 }
 
 /** Shortens a name in the middle, because ids near 2^64 differ at their ends. */
-export function short(value, most = 9) {
+export function short(value, max = 9) {
   const whole = [...text(value, "?")];
-  if (whole.length <= most) return whole.join("");
-  const head = Math.ceil((most - 1) / 2);
-  return `${whole.slice(0, head).join("")}…${whole.slice(whole.length - (most - 1 - head)).join("")}`;
+  if (whole.length <= max) return whole.join("");
+  const head = Math.ceil((max - 1) / 2);
+  return `${whole.slice(0, head).join("")}…${whole.slice(whole.length - (max - 1 - head)).join("")}`;
 }
 
 /** Truncates a name. */
-export function cut(value, most) {
+export function truncate(value, max) {
   const whole = [...text(value)];
-  return whole.length <= most ? whole.join("") : `${whole.slice(0, most - 1).join("")}…`;
+  return whole.length <= max ? whole.join("") : `${whole.slice(0, max - 1).join("")}…`;
 }
 
 /** Formats the name of a field or role: `team_leader` becomes "team leader". */

@@ -2,8 +2,8 @@
 // and a mark for faults. Also moves the focus between nodes by arrow keys.
 
 import { badge, iconPath, setText, set, svg, unit } from "./dom.js";
-import { cut, short, words } from "./format.js";
-import { HEALTH, leads, marks, roleOf } from "./state.js";
+import { truncate, short, words } from "./format.js";
+import { HEALTH, leads, activeFaults, roleOf } from "./state.js";
 
 export class NodeGlyph {
   /** `open(key)` is called when the node is selected; `gap` is the distance of the text in rem. */
@@ -11,50 +11,50 @@ export class NodeGlyph {
     this.radius = radius;
     const size = unit();
     const below = radius + size * gap;
-    const grown = size / 15;
-    this.name = svg("text.token-name", { "text-anchor": "middle", dy: "0.35em" });
-    this.role = svg("text.token-role", { "text-anchor": "middle", y: below + size });
-    this.detail = svg("text.token-detail", { "text-anchor": "middle", y: below + size * 2 });
-    this.fault = svg("text.token-fault", {
+    const scale = size / 15;
+    this.name = svg("text.glyph-name", { "text-anchor": "middle", dy: "0.35em" });
+    this.role = svg("text.glyph-role", { "text-anchor": "middle", y: below + size });
+    this.detail = svg("text.glyph-detail", { "text-anchor": "middle", y: below + size * 2 });
+    this.fault = svg("text.glyph-fault", {
       "text-anchor": "middle",
       y: below + size * (detail ? 3 : 2),
     });
-    this.body = svg("circle.token-body", { r: radius });
+    this.body = svg("circle.glyph-body", { r: radius });
     this.crown = svg(
       "g",
       {
-        class: "token-crown",
-        transform: `translate(${-9 * grown} ${-radius - 18 * grown}) scale(${0.75 * grown})`,
+        class: "glyph-crown",
+        transform: `translate(${-9 * scale} ${-radius - 18 * scale}) scale(${0.75 * scale})`,
       },
       iconPath("crown"),
     );
     this.mark = svg("g", {
-      class: "token-mark",
-      transform: `translate(${radius * 0.72} ${-radius * 0.72}) scale(${grown})`,
+      class: "glyph-mark",
+      transform: `translate(${radius * 0.72} ${-radius * 0.72}) scale(${scale})`,
     });
-    this.ill = svg(
+    this.unreachableBadge = svg(
       "g",
       {
-        class: "token-ill",
-        transform: `translate(${-radius * 0.72} ${-radius * 0.72}) scale(${grown})`,
+        class: "glyph-unreachable",
+        transform: `translate(${-radius * 0.72} ${-radius * 0.72}) scale(${scale})`,
       },
       badge("cross"),
     );
     this.title = svg("title");
     this.group = svg(
-      "g.token-body-group",
-      svg("circle.token-ring", { r: radius + size * 0.33 }),
+      "g.glyph-body-group",
+      svg("circle.glyph-ring", { r: radius + size * 0.33 }),
       this.body,
       this.crown,
       this.name,
       label ? this.role : null,
       label && detail ? this.detail : null,
       label ? this.fault : null,
-      this.ill,
+      this.unreachableBadge,
       this.mark,
     );
     this.node = svg(
-      "g.token",
+      "g.glyph",
       { role: "button", tabindex: -1, "data-node": node.key },
       this.title,
       this.group,
@@ -77,8 +77,8 @@ export class NodeGlyph {
 
   /** Updates the drawing only if the node or its marks changed. */
   update(node, now, chosen, { role = roleOf(node), detail = "" } = {}) {
-    const broken = marks(node, now);
-    const marked = broken.map(([, text]) => text).join("; ");
+    const faults = activeFaults(node, now);
+    const marked = faults.map(([, text]) => text).join("; ");
     const same =
       this.shown === node &&
       this.marked === marked &&
@@ -93,7 +93,7 @@ export class NodeGlyph {
     setText(this.detail, short(detail, 20));
     setText(
       this.fault,
-      broken.length > 1 ? `${broken.length} faults` : cut(broken[0]?.[1] ?? "", 24),
+      faults.length > 1 ? `${faults.length} faults` : truncate(faults[0]?.[1] ?? "", 24),
     );
     const name = `${node.system} ${node.name}`;
     const facts = [name, words(role), HEALTH[node.health], node.address, marked].filter(Boolean);
@@ -101,50 +101,55 @@ export class NodeGlyph {
       "data-health": node.health,
       "data-role": role,
       "data-leads": leads(node) && node.health !== "unreachable",
-      "data-broken": broken.length > 0,
+      "data-faulty": faults.length > 0,
       "data-chosen": chosen,
       "aria-pressed": chosen ? "true" : "false",
       "aria-label": facts.join(", "),
     });
     setText(this.title, facts.join("\n"));
-    const icons = broken.map(([icon]) => icon).join();
+    const icons = faults.map(([icon]) => icon).join();
     if (this.icons !== icons) {
       this.icons = icons;
-      this.mark.replaceChildren(...(broken.length === 0 ? [] : badge(broken[0][0])));
+      this.mark.replaceChildren(...(faults.length === 0 ? [] : badge(faults[0][0])));
     }
   }
 }
 
 /** Moves the focus between the nodes of an SVG by arrow keys; one of them is in the tab order. */
-export function walk(root, tokens) {
+export function walk(root, glyphs) {
   root.addEventListener("keydown", (event) => {
-    const ways = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
-    const way = ways[event.key];
-    const here = [...tokens()].find((token) => token.node === document.activeElement);
-    if (!way || !here || !here.spot) return;
+    const directions = {
+      ArrowLeft: [-1, 0],
+      ArrowRight: [1, 0],
+      ArrowUp: [0, -1],
+      ArrowDown: [0, 1],
+    };
+    const direction = directions[event.key];
+    const here = [...glyphs()].find((glyph) => glyph.node === document.activeElement);
+    if (!direction || !here || !here.spot) return;
     event.preventDefault();
-    let [best, least] = [null, Infinity];
-    for (const token of tokens()) {
-      if (token === here || !token.spot) continue;
-      const [dx, dy] = [token.spot.x - here.spot.x, token.spot.y - here.spot.y];
-      const along = dx * way[0] + dy * way[1];
-      const across = Math.abs(dx * way[1]) + Math.abs(dy * way[0]);
+    let [best, minCost] = [null, Infinity];
+    for (const glyph of glyphs()) {
+      if (glyph === here || !glyph.spot) continue;
+      const [dx, dy] = [glyph.spot.x - here.spot.x, glyph.spot.y - here.spot.y];
+      const along = dx * direction[0] + dy * direction[1];
+      const across = Math.abs(dx * direction[1]) + Math.abs(dy * direction[0]);
       if (along <= 1) continue;
       const cost = along + across * 2;
-      if (cost < least) [best, least] = [token, cost];
+      if (cost < minCost) [best, minCost] = [glyph, cost];
     }
-    if (best) focus(best, tokens());
+    if (best) focus(best, glyphs());
   });
 }
 
-function focus(token, all) {
-  for (const each of all) each.node.setAttribute("tabindex", each === token ? "0" : "-1");
-  token.node.focus();
+function focus(glyph, all) {
+  for (const each of all) each.node.setAttribute("tabindex", each === glyph ? "0" : "-1");
+  glyph.node.focus();
 }
 
 /** Puts one node, by default the first, into the tab order. */
-export function enter(tokens) {
-  const all = [...tokens];
+export function enter(glyphs) {
+  const all = [...glyphs];
   if (all.length > 0 && !all.some((each) => each.node.getAttribute("tabindex") === "0")) {
     all[0].node.setAttribute("tabindex", "0");
   }

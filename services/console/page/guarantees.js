@@ -4,12 +4,12 @@ import { Keyed, element, icon, lead, page, setText, set } from "./dom.js";
 import { age, clock, some, title } from "./format.js";
 
 const STATES = {
-  holds: ["check", "Holds"],
-  broken: ["cross", "Violated"],
-  none: ["dots", "Not checked yet"],
+  passed: ["check", "Passed"],
+  failed: ["cross", "Failed"],
+  inconclusive: ["dots", "Inconclusive"],
 };
 
-/** The guarantees for which `wanted` is true, violated ones first. */
+/** The guarantees for which `wanted` is true, failed ones first. */
 export class Guarantees {
   constructor(id = "system-guarantees") {
     this.element = element("ul.guarantees", { id });
@@ -18,7 +18,7 @@ export class Guarantees {
 
   update(app, wanted = () => true) {
     const all = [...app.state.guarantees.values()].filter(wanted);
-    const weight = (each) => (each.holds === false ? 0 : 1);
+    const weight = (each) => (each.passed === false ? 0 : 1);
     all.sort(
       (a, b) => weight(a) - weight(b) || (a.system < b.system ? -1 : a.system > b.system ? 1 : 0),
     );
@@ -34,7 +34,7 @@ export class GuaranteesView {
       "Guarantees",
       lead(
         "What each system guarantees, checked against everything that the console observes. ",
-        "A violated guarantee stays marked and shows the evidence.",
+        "A failed check stays failed and shows the evidence.",
       ),
       this.guarantees.element,
     );
@@ -62,22 +62,22 @@ function make(key) {
   return { node, ...parts };
 }
 
-function draw(made, { each, now }) {
-  const state = each.holds === null ? "none" : each.holds ? "holds" : "broken";
+function draw(row, { each, now }) {
+  const state = each.passed === null ? "inconclusive" : each.passed ? "passed" : "failed";
   const since =
-    each.holds === false
+    each.passed === false
       ? `since ${clock(each.since)}, ${age(now - each.since)} ago`
       : `checked for ${age(now - each.since)}`;
   setText(
-    made.checked,
+    row.checked,
     `${STATES[state][1]} · ${some(each.checked, "observation")}${each.since > 0 ? ` · ${since}` : ""}`,
   );
-  if (made.shown === each) return;
-  made.shown = each;
-  set(made.node, { "data-state": state });
-  made.state.replaceChildren(icon(STATES[state][0], "1.2em"));
-  setText(made.title, each.title);
-  setText(made.system, title(each.system));
-  made.evidence.replaceChildren(...each.evidence.map((line) => element("li", line)));
-  made.evidence.hidden = each.evidence.length === 0;
+  if (row.shown === each) return;
+  row.shown = each;
+  set(row.node, { "data-state": state });
+  row.state.replaceChildren(icon(STATES[state][0], "1.2em"));
+  setText(row.title, each.title);
+  setText(row.system, title(each.system));
+  row.evidence.replaceChildren(...each.evidence.map((line) => element("li", line)));
+  row.evidence.hidden = each.evidence.length === 0;
 }

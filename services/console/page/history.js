@@ -3,8 +3,8 @@
 
 import { fetchJson } from "./http.js";
 import { Stream } from "./stream.js";
-import { ACTIONS_LIMIT, EVENTS_LIMIT, advanced, nothing, restored } from "./state.js";
-import { Recording, asFrame, opened } from "./recording.js";
+import { ACTIONS_LIMIT, EVENTS_LIMIT, applyFrame, emptyState, applySnapshot } from "./state.js";
+import { Recording, asFrame, parseRecording } from "./recording.js";
 import { clamp, number, record } from "./values.js";
 
 const BACKFILL_MS = 5 * 60_000;
@@ -13,9 +13,9 @@ export class History {
   /** `changed(jumped)` is called when the shown state changes. */
   constructor(changed, locked) {
     this.changed = changed;
-    this.live = nothing();
+    this.live = emptyState();
     this.followers = new Map();
-    this.tape = null;
+    this.recording = null;
     this.file = null;
     this.mode = "live";
     this.at = 0;
@@ -39,8 +39,8 @@ export class History {
    */
   follow(Observer) {
     if (!this.followers.has(Observer)) {
-      const past = this.file ? this.observed(Observer, this.file.tape) : null;
-      this.followers.set(Observer, { live: this.observed(Observer, this.tape), past });
+      const past = this.file ? this.observed(Observer, this.file.recording) : null;
+      this.followers.set(Observer, { live: this.observed(Observer, this.recording), past });
     }
     const { live, past } = this.followers.get(Observer);
     return this.mode === "live" || past === null ? live : past;
@@ -48,7 +48,7 @@ export class History {
 
   /** The recording that is scrubbed: that of the opened file, or of this page. */
   get shown() {
-    return this.file?.tape ?? this.tape;
+    return this.file?.recording ?? this.recording;
   }
 
   /** The shown time by the clock of the console. */
@@ -57,22 +57,22 @@ export class History {
   }
 
   snapshot(data) {
-    const first = this.tape === null;
-    if (first) this.tape = new Recording(data);
-    else this.tape.record(asFrame(this.live, data));
-    this.live = restored(this.live, data);
-    this.hear(!first);
+    const first = this.recording === null;
+    if (first) this.recording = new Recording(data);
+    else this.recording.record(asFrame(this.live, data));
+    this.live = applySnapshot(this.live, data);
+    this.notify(!first);
     if (first) this.backfill();
   }
 
   frame(data) {
-    if (this.tape === null) return;
-    this.tape.record(data);
-    this.live = advanced(this.live, data);
-    this.hear(false);
+    if (this.recording === null) return;
+    this.recording.record(data);
+    this.live = applyFrame(this.live, data);
+    this.notify(false);
   }
 
-  hear(jumped) {
+  notify(jumped) {
     this.offset = this.live.at - Date.now();
     for (const { live } of this.followers.values()) live.observe(this.live);
     if (this.mode === "live") this.changed(jumped);
@@ -80,18 +80,18 @@ export class History {
 
   /** Fetches the history from before the page was opened. */
   async backfill() {
-    const start = this.tape.from;
+    const start = this.recording.from;
     const from = Math.max(number(this.live.oldest, start), start - BACKFILL_MS);
     if (start - from < 1000) return;
     try {
       const seen = record(
         await fetchJson(`/history?from=${Math.floor(from)}&to=${Math.floor(start)}`),
       );
-      this.tape = this.tape.after({ at: from, ...record(seen.snapshot) }, seen.frames);
+      this.recording = this.recording.after({ at: from, ...record(seen.snapshot) }, seen.frames);
       for (const [Observer, follower] of this.followers)
-        follower.live = this.observed(Observer, this.tape);
+        follower.live = this.observed(Observer, this.recording);
       // Adds earlier events and actions to the live page.
-      const before = this.tape.stateAt(start - 1);
+      const before = this.recording.stateAt(start - 1);
       this.live = {
         ...this.live,
         events: [...before.events, ...this.live.events].slice(-EVENTS_LIMIT),
@@ -103,13 +103,13 @@ export class History {
     }
   }
 
-  observed(Observer, tape) {
+  observed(Observer, recording) {
     const observer = new Observer();
-    if (!tape) return observer;
-    let state = tape.marks[0];
+    if (!recording) return observer;
+    let state = recording.checkpoints[0];
     observer.observe(state);
-    for (const frame of tape.frames) {
-      state = advanced(state, frame);
+    for (const frame of recording.frames) {
+      state = applyFrame(state, frame);
       observer.observe(state);
     }
     return observer;
@@ -117,11 +117,11 @@ export class History {
 
   /** Pauses at a moment of the recording. */
   seek(at) {
-    const tape = this.shown;
-    if (!tape) return;
+    const recording = this.shown;
+    if (!recording) return;
     this.mode = this.mode === "playing" ? "playing" : "paused";
-    this.at = clamp(at, tape.from, tape.to);
-    this.past = tape.stateAt(this.at);
+    this.at = clamp(at, recording.from, recording.to);
+    this.past = recording.stateAt(this.at);
     this.changed(true);
   }
 
@@ -167,11 +167,11 @@ export class History {
 
   /** Opens the recording in a file; throws when the file is invalid. */
   open(name, content) {
-    const tape = opened(content);
-    this.file = { name, tape };
+    const recording = parseRecording(content);
+    this.file = { name, recording };
     this.mode = "paused";
     for (const [Observer, follower] of this.followers)
-      follower.past = this.observed(Observer, tape);
-    this.seek(tape.from);
+      follower.past = this.observed(Observer, recording);
+    this.seek(recording.from);
   }
 }

@@ -18,7 +18,9 @@ async function parse(response) {
   }
   if (response.ok) return body;
   if (response.status === 401) locked();
-  throw new Error(text(record(body).error, `The console answered ${response.status}.`));
+  throw new Error(
+    text(record(body).error, `The console responded with status ${response.status}.`),
+  );
 }
 
 async function request(path, options) {
@@ -26,7 +28,7 @@ async function request(path, options) {
     return await fetch(path, { credentials: "same-origin", cache: "no-store", ...options });
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    throw new Error("The console does not answer. `ensemble ps` shows whether it still runs.");
+    throw new Error("The console does not respond. `ensemble ps` shows whether it still runs.");
   }
 }
 

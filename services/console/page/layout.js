@@ -10,12 +10,12 @@ export function layerOf(node) {
   return role === "leader" ? 0 : role.replace("-", "_") === "team_leader" ? 1 : 2;
 }
 
-/** Positions in rows of at most `most`, each centred in `width`. */
-export function rows(many, most, width, stepX, stepY, top) {
+/** Positions in rows of at most `max`, each centred in `width`. */
+export function rows(total, max, width, stepX, stepY, top) {
   const places = [];
-  const lines = Math.ceil(many / most);
+  const lines = Math.ceil(total / max);
   for (let line = 0; line < lines; line += 1) {
-    const here = Math.min(most, Math.ceil((many - places.length) / (lines - line)));
+    const here = Math.min(max, Math.ceil((total - places.length) / (lines - line)));
     for (let at = 0; at < here; at += 1) {
       places.push({ x: width / 2 + (at - (here - 1) / 2) * stepX, y: top + line * stepY });
     }
@@ -38,11 +38,11 @@ function groupOf(system, nodes, unit, widest) {
   const ringRadius = Math.max(unit * 5.4, (around.length * step) / (2 * Math.PI));
   const layers = [0, 1, 2].map((each) => nodes.filter((node) => layerOf(node) === each));
   if (layers[0].length === 1 && layers[1].length > 0 && nodes.length <= 20) {
-    const most = Math.min(fit, Math.max(...layers.map((layer) => layer.length)));
-    width = Math.max(2, most) * step + unit;
+    const max = Math.min(fit, Math.max(...layers.map((layer) => layer.length)));
+    width = Math.max(2, max) * step + unit;
     let y = top;
     for (const layer of layers.filter((each) => each.length > 0)) {
-      const spots = rows(layer.length, most, width, step, high, y);
+      const spots = rows(layer.length, max, width, step, high, y);
       layer.forEach((node, index) => places.set(node.key, spots[index]));
       y = spots.at(-1).y + high;
     }
@@ -65,13 +65,13 @@ function groupOf(system, nodes, unit, widest) {
       });
     });
   } else {
-    const most = Math.min(fit, Math.max(2, Math.ceil(Math.sqrt(nodes.length * 1.8))));
-    width = Math.max(2, Math.min(most, nodes.length)) * step + unit;
-    const spots = rows(nodes.length, most, width, step, high, top);
+    const max = Math.min(fit, Math.max(2, Math.ceil(Math.sqrt(nodes.length * 1.8))));
+    width = Math.max(2, Math.min(max, nodes.length)) * step + unit;
+    const spots = rows(nodes.length, max, width, step, high, top);
     nodes.forEach((node, index) => places.set(node.key, spots[index]));
     height = spots.at(-1).y + unit * 3.6;
   }
-  return { system, width, height, places, many: nodes.length };
+  return { system, width, height, places, total: nodes.length };
 }
 
 /** Wraps boxes into lines. Sets the x and y of each, and returns the total size. */
@@ -94,7 +94,7 @@ export function overview(state, width, unit) {
   const hosts = Map.groupBy(state.nodes.values(), (node) => node.host);
   const gap = unit * 1.2;
   const order = systems(state);
-  const rooms = [...hosts]
+  const hostBoxes = [...hosts]
     .sort(([a], [b]) => byName(a, b))
     .map(([host, nodes]) => {
       const groups = order
@@ -109,35 +109,36 @@ export function overview(state, width, unit) {
           ),
         );
       const size = flow(groups, width, gap, gap, unit * 3.4);
-      return { host, groups, width: size.width, height: size.height + gap, many: nodes.length };
+      return { host, groups, width: size.width, height: size.height + gap, total: nodes.length };
     });
-  const whole = flow(rooms, width, gap * 1.4, 0, 0);
-  stretch(rooms, width, gap);
+  const whole = flow(hostBoxes, width, gap * 1.4, 0, 0);
+  stretch(hostBoxes, width, gap);
   const places = new Map();
-  for (const room of rooms) {
-    for (const group of room.groups) {
+  for (const hostBox of hostBoxes) {
+    for (const group of hostBox.groups) {
       for (const [key, spot] of group.places) {
-        places.set(key, { x: room.x + group.x + spot.x, y: room.y + group.y + spot.y });
+        places.set(key, { x: hostBox.x + group.x + spot.x, y: hostBox.y + group.y + spot.y });
       }
     }
   }
-  return { width, height: Math.max(whole.height, unit * 8), rooms, places };
+  return { width, height: Math.max(whole.height, unit * 8), hostBoxes, places };
 }
 
 /** Stretches the boxes of a line to its width and greatest height, with centred groups. */
-function stretch(rooms, width, gap) {
-  for (const line of Map.groupBy(rooms, (room) => room.y).values()) {
-    const used = line.reduce((sum, room) => sum + room.width, 0) + (line.length - 1) * gap * 1.4;
+function stretch(hostBoxes, width, gap) {
+  for (const line of Map.groupBy(hostBoxes, (hostBox) => hostBox.y).values()) {
+    const used =
+      line.reduce((sum, hostBox) => sum + hostBox.width, 0) + (line.length - 1) * gap * 1.4;
     const extra = Math.max(0, width - used) / line.length;
-    const high = Math.max(...line.map((room) => room.height));
-    line.forEach((room, index) => {
-      room.x += extra * index;
-      room.width += extra;
-      room.height = high;
-      const tops = Map.groupBy(room.groups, (group) => group.y);
+    const high = Math.max(...line.map((hostBox) => hostBox.height));
+    line.forEach((hostBox, index) => {
+      hostBox.x += extra * index;
+      hostBox.width += extra;
+      hostBox.height = high;
+      const tops = Map.groupBy(hostBox.groups, (group) => group.y);
       for (const row of tops.values()) {
         const each =
-          (room.width -
+          (hostBox.width -
             2 * gap -
             row.reduce((sum, group) => sum + group.width, 0) -
             gap * (row.length - 1)) /
@@ -149,7 +150,7 @@ function stretch(rooms, width, gap) {
         });
       }
       if (tops.size === 1) {
-        for (const group of room.groups) {
+        for (const group of hostBox.groups) {
           const spare = high - gap - group.y;
           for (const spot of group.places.values()) spot.y += Math.max(0, spare - group.height) / 2;
           group.height = Math.max(group.height, spare);

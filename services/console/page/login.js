@@ -1,11 +1,11 @@
-// Asks for the token when the console requires one.
+// Prompts for the token when the console requires one.
 
 import { postJson } from "./http.js";
 import { byId, setText } from "./dom.js";
 
 /** The login dialog; `done` is called after a successful login. */
 export function login(done) {
-  const [dialog, token, wrong] = ["login", "token", "login-error"].map(byId);
+  const [dialog, token, errorText] = ["login", "token", "login-error"].map(byId);
   dialog.oncancel = (event) => event.preventDefault();
   dialog.onsubmit = (event) => {
     event.preventDefault();
@@ -13,7 +13,7 @@ export function login(done) {
   };
 
   async function send(read) {
-    setText(wrong, "");
+    setText(errorText, "");
     try {
       await postJson("/login", { token: read() });
       token.value = "";
@@ -21,7 +21,7 @@ export function login(done) {
       dialog.close();
       done();
     } catch (error) {
-      setText(wrong, error.message);
+      setText(errorText, error.message);
       token.select();
     }
   }

@@ -2,7 +2,7 @@
 
 import { Keyed, element, page, setText, set, svg, unit, widthOf } from "./dom.js";
 import { Feed } from "./feed.js";
-import { cut, some, title } from "./format.js";
+import { truncate, some, title } from "./format.js";
 import { overview } from "./layout.js";
 import { Links } from "./links.js";
 import { HEALTH, links } from "./state.js";
@@ -11,31 +11,33 @@ import { NodeGlyph, enter, leave, walk } from "./glyph.js";
 /** The drawing alone, which the traces view also uses. */
 export class OverviewPicture {
   constructor(app, id = "overview") {
-    this.rooms = svg("g");
+    this.hostBoxes = svg("g");
     this.links = new Links();
-    this.tokens = svg("g");
+    this.glyphs = svg("g");
     this.over = svg("g");
     this.picture = svg(
       "svg.picture",
       { id, role: "group", "aria-label": "Nodes by host; arrow keys move between them" },
-      this.rooms,
+      this.hostBoxes,
       this.links.layer,
       this.over,
-      this.tokens,
+      this.glyphs,
     );
     this.element = element("div.frame", this.picture);
-    this.keyedRooms = new Keyed(
-      this.rooms,
+    this.keyedBoxes = new Keyed(
+      this.hostBoxes,
       (key) => box(key),
-      (made, item) => place(made, item),
+      (shape, item) => place(shape, item),
     );
     this.keyed = new Keyed(
-      this.tokens,
+      this.glyphs,
       (_key, node) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), { radius: unit() * 1.5 }),
-      (token, node) => {
-        token.place(this.layout.places.get(node.key));
-        token.update(node, app.now, app.chosen === node.key);
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
+          radius: unit() * 1.5,
+        }),
+      (glyph, node) => {
+        glyph.place(this.layout.places.get(node.key));
+        glyph.update(node, app.now, app.chosen === node.key);
       },
       leave,
     );
@@ -51,21 +53,21 @@ export class OverviewPicture {
       .map((each) => `${each.key}@${each.host}`)
       .sort()
       .join()}`;
-    if (key !== this.laid) {
-      this.laid = key;
+    if (key !== this.layoutKey) {
+      this.layoutKey = key;
       this.layout = overview(state, width, size);
       // Node symbols keep the font size from their creation.
       if (this.size !== size) this.keyed.reset();
       this.size = size;
-      const { height, rooms } = this.layout;
+      const { height, hostBoxes } = this.layout;
       set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
-      this.keyedRooms.show(
-        rooms.flatMap((room) => [
-          [`room ${room.host}`, { box: room, label: room.host, kind: "room", size }],
-          ...room.groups.map((group) => [
-            `group ${room.host} ${group.system}`,
+      this.keyedBoxes.show(
+        hostBoxes.flatMap((hostBox) => [
+          [`host ${hostBox.host}`, { box: hostBox, label: hostBox.host, kind: "host", size }],
+          ...hostBox.groups.map((group) => [
+            `group ${hostBox.host} ${group.system}`,
             {
-              box: { ...group, x: room.x + group.x, y: room.y + group.y },
+              box: { ...group, x: hostBox.x + group.x, y: hostBox.y + group.y },
               label: title(group.system),
               kind: "group",
               size,
@@ -85,22 +87,22 @@ export class OverviewPicture {
 }
 
 function box(key) {
-  const made = { rect: svg("rect"), label: svg("text") };
-  return { node: svg("g", { "data-box": key }, made.rect, made.label), ...elements };
+  const shape = { rect: svg("rect"), label: svg("text") };
+  return { node: svg("g", { "data-box": key }, shape.rect, shape.label), ...shape };
 }
 
-function place(made, { box: at, label, kind, size }) {
-  set(made.node, { class: kind });
-  set(made.rect, {
+function place(shape, { box: at, label, kind, size }) {
+  set(shape.node, { class: kind });
+  set(shape.rect, {
     x: at.x,
     y: at.y,
     width: at.width,
     height: at.height,
-    rx: kind === "room" ? 14 : 10,
+    rx: kind === "host" ? 14 : 10,
   });
-  set(made.label, { x: at.x + size, y: at.y + size * (kind === "room" ? 1.9 : 1.7) });
+  set(shape.label, { x: at.x + size, y: at.y + size * (kind === "host" ? 1.9 : 1.7) });
   const fit = Math.max(6, Math.floor((at.width - size * 2) / (size * 0.52)));
-  setText(made.label, cut(label, fit));
+  setText(shape.label, truncate(label, fit));
 }
 
 /** The legend. */
@@ -112,7 +114,7 @@ export function legend() {
       element("li", element("i.swatch", { "data-health": health }), HEALTH[health]),
     ),
     element("li", element("i.swatch", { "data-leads": true }), "leader"),
-    element("li", element("i.swatch", { "data-broken": true }), "fault injected"),
+    element("li", element("i.swatch", { "data-faulty": true }), "fault injected"),
   );
 }
 
@@ -120,7 +122,7 @@ export class OverviewView {
   constructor(app) {
     this.overview = new OverviewPicture(app);
     this.feed = new Feed({
-      most: 14,
+      max: 14,
       empty: "Elections, crashes and the actions of users appear here.",
     });
     this.summary = element("p.lead#overview-summary");
@@ -145,8 +147,8 @@ export class OverviewView {
     this.whole.hidden = nodes.length === 0;
     const serving = nodes.filter((each) => each.health === "serving").length;
     const hosts = new Set(nodes.map((each) => each.host)).size;
-    const broken = nodes.filter((each) => Object.keys(each.faults).length > 0).length;
-    const breakable = nodes.some((each) => each.faults_on);
+    const faulty = nodes.filter((each) => Object.keys(each.faults).length > 0).length;
+    const canInject = nodes.some((each) => each.faults_on);
     setText(
       this.summary,
       app.state.at === 0
@@ -155,8 +157,8 @@ export class OverviewView {
           ? ""
           : `${some(nodes.length, "node")} on ${some(hosts, "host")}, ` +
             (serving === nodes.length ? "all serving" : `${serving} serving`) +
-            `${broken > 0 ? `, ${broken} with injected faults` : ""}. ` +
-            `Select a node to see its state${breakable ? " or to inject faults" : ""}.`,
+            `${faulty > 0 ? `, ${faulty} with injected faults` : ""}. ` +
+            `Select a node to see its state${canInject ? " or to inject faults" : ""}.`,
     );
     if (nodes.length > 0) this.overview.update(app);
     this.feed.update(app.state);

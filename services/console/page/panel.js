@@ -1,10 +1,10 @@
 // The panel of the selected node: health, address, traffic, state, events, log, traces and faults.
 
-import { Breaks } from "./breaks.js";
+import { FaultMenu } from "./faults.js";
 import { byId, icon, setText, set } from "./dom.js";
 import { Feed } from "./feed.js";
-import { age, count, cut, title, words } from "./format.js";
-import { Lines } from "./lines.js";
+import { age, count, truncate, title, words } from "./format.js";
+import { LogView } from "./logs.js";
 import { HEALTH, roleOf } from "./state.js";
 import { Tree } from "./tree.js";
 import { byName, number } from "./values.js";
@@ -18,16 +18,16 @@ export class Panel {
     this.root = byId("panel");
     part("close").append(icon("close", "1.25em"));
     part("close").onclick = () => app.choose(null);
-    this.breaks = new Breaks();
+    this.faultMenu = new FaultMenu();
     this.tree = new Tree();
     this.feed = new Feed({
       heading: "Recent events",
-      most: 8,
+      max: 8,
       id: "panel-events",
       empty: "No events yet.",
       newestLast: true,
     });
-    this.lines = new Lines(app);
+    this.lines = new LogView(app);
     part("state").append(this.tree.element);
     part("body").append(this.feed.element, this.lines.element);
   }
@@ -70,8 +70,8 @@ export class Panel {
     setText(part("traffic"), sends(node.traffic));
     const query = new URLSearchParams({ service: node.role, node: node.name });
     set(part("traces"), { href: `#/traces/?${query}` });
-    this.breaks.update(app, node, now);
-    // Four updates a second are enough for a reader.
+    this.faultMenu.update(app, node, now);
+    // Four updates per second are enough for a reader.
     if (performance.now() - this.drawn > 250) {
       this.drawn = performance.now();
       this.tree.update(node.view ?? { view: "not received yet" });
@@ -92,7 +92,7 @@ function sends(traffic) {
   if (peers.length === 0) return "no messages to peers";
   const shown = peers
     .slice(0, PEERS_LIMIT)
-    .map(([name, rate]) => `${count(rate)} to ${cut(name, 20)}`);
+    .map(([name, rate]) => `${count(rate)} to ${truncate(name, 20)}`);
   const more = peers.length - shown.length;
   return `messages per second: ${shown.join(", ")}${more > 0 ? `, and to ${more} more` : ""}`;
 }

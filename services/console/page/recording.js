@@ -1,13 +1,13 @@
 // A recording: an initial state and the frames after it. It grows while the stream runs, and can be
 // replayed, saved and opened. Pure.
 
-import { advanced, nothing, restored } from "./state.js";
+import { applyFrame, emptyState, applySnapshot } from "./state.js";
 import { list, number, record } from "./values.js";
 
 /** The version of saved files. */
-const VERSION = 2;
-const KEPT_MS = 15 * 60_000;
-const STRIDE = 200;
+const VERSION = 3;
+const RETENTION_MS = 15 * 60_000;
+const CHECKPOINT_INTERVAL = 200;
 /** The most frames, nodes and events, which bounds the memory. */
 const WEIGHT_LIMIT = 60_000;
 
@@ -16,12 +16,12 @@ const weight = (frame) => 1 + list(frame.nodes).length + list(frame.events).leng
 /** Converts a later snapshot to a frame, because a recording has only one snapshot. */
 export function asFrame(state, snapshot) {
   const given = record(snapshot);
-  const there = new Set(list(given.nodes).map((each) => record(each).key));
+  const keys = new Set(list(given.nodes).map((each) => record(each).key));
   return {
     at: given.at,
     number: state.number,
     nodes: list(given.nodes),
-    gone: [...state.nodes.keys()].filter((key) => !there.has(key)),
+    gone: [...state.nodes.keys()].filter((key) => !keys.has(key)),
     guarantees: list(given.guarantees),
     spans: given.spans,
   };
@@ -40,13 +40,13 @@ const snapshotOf = ({ at, stats, nodes, guarantees }) => ({
 export class Recording {
   constructor(snapshot, frames = []) {
     this.frames = [];
-    this.marks = [restored(nothing(), snapshot)];
+    this.checkpoints = [applySnapshot(emptyState(), snapshot)];
     this.weight = 0;
     for (const frame of frames) this.record(frame);
   }
 
   get from() {
-    return number(this.marks[0].at);
+    return number(this.checkpoints[0].at);
   }
 
   get to() {
@@ -58,20 +58,20 @@ export class Recording {
     this.frames.push(record(frame));
     this.weight += weight(this.frames.at(-1));
     const length = this.to - number(this.frames[0].at);
-    if (this.weight > WEIGHT_LIMIT || length > KEPT_MS + 30_000) this.trim();
+    if (this.weight > WEIGHT_LIMIT || length > RETENTION_MS + 30_000) this.trim();
   }
 
   trim() {
-    const keep = this.frames.findIndex((frame) => number(frame.at) >= this.to - KEPT_MS);
-    const over = this.weight > WEIGHT_LIMIT ? STRIDE : 1;
-    const many = Math.min(Math.max(keep, over), this.frames.length - 1);
-    let state = this.marks[0];
-    for (const frame of this.frames.slice(0, many)) {
-      state = advanced(state, frame);
+    const keep = this.frames.findIndex((frame) => number(frame.at) >= this.to - RETENTION_MS);
+    const over = this.weight > WEIGHT_LIMIT ? CHECKPOINT_INTERVAL : 1;
+    const total = Math.min(Math.max(keep, over), this.frames.length - 1);
+    let state = this.checkpoints[0];
+    for (const frame of this.frames.slice(0, total)) {
+      state = applyFrame(state, frame);
       this.weight -= weight(frame);
     }
-    this.frames = this.frames.slice(many);
-    this.marks = [state];
+    this.frames = this.frames.slice(total);
+    this.checkpoints = [state];
   }
 
   /** Returns this recording with earlier history before it. */
@@ -79,7 +79,7 @@ export class Recording {
     const isEarlier = (frame) => number(record(frame).at) < this.from;
     const whole = new Recording(snapshot, list(frames).filter(isEarlier));
     if (whole.from >= this.from) return this;
-    whole.record(asFrame(whole.stateAt(Infinity), snapshotOf(this.marks[0])));
+    whole.record(asFrame(whole.stateAt(Infinity), snapshotOf(this.checkpoints[0])));
     for (const frame of this.frames) whole.record(frame);
     return whole;
   }
@@ -98,16 +98,20 @@ export class Recording {
   /** The state at a time, replayed from the last stored state before it. */
   stateAt(at) {
     const count = this.countAt(at);
-    const whole = Math.floor(count / STRIDE);
-    for (let mark = this.marks.length; mark <= whole; mark += 1) {
-      let state = this.marks[mark - 1];
-      for (const frame of this.frames.slice((mark - 1) * STRIDE, mark * STRIDE)) {
-        state = advanced(state, frame);
+    const whole = Math.floor(count / CHECKPOINT_INTERVAL);
+    for (let checkpoint = this.checkpoints.length; checkpoint <= whole; checkpoint += 1) {
+      let state = this.checkpoints[checkpoint - 1];
+      for (const frame of this.frames.slice(
+        (checkpoint - 1) * CHECKPOINT_INTERVAL,
+        checkpoint * CHECKPOINT_INTERVAL,
+      )) {
+        state = applyFrame(state, frame);
       }
-      this.marks.push(state);
+      this.checkpoints.push(state);
     }
-    let state = this.marks[whole];
-    for (const frame of this.frames.slice(whole * STRIDE, count)) state = advanced(state, frame);
+    let state = this.checkpoints[whole];
+    for (const frame of this.frames.slice(whole * CHECKPOINT_INTERVAL, count))
+      state = applyFrame(state, frame);
     return state;
   }
 
@@ -118,17 +122,17 @@ export class Recording {
       version: VERSION,
       from: this.from,
       to: this.to,
-      snapshot: snapshotOf(this.marks[0]),
+      snapshot: snapshotOf(this.checkpoints[0]),
       frames: this.frames,
     };
   }
 }
 
 /** Parses a saved recording; throws an Error that explains what is invalid. */
-export function opened(textOfFile) {
+export function parseRecording(content) {
   let given;
   try {
-    given = JSON.parse(textOfFile);
+    given = JSON.parse(content);
   } catch (error) {
     throw new Error(`The file is not JSON (${error.message}). Choose a file that this page saved.`);
   }

@@ -23,8 +23,8 @@ export function systems() {
 }
 
 /**
- * Runs `words` of a system and calls `onOutput` for each line of output: {answer, text}, {progress},
- * {failure} and finally {done}. Aborting `signal` cancels the command.
+ * Runs `words` of a system and calls `onOutput` for each line of output: {response, text},
+ * {progress}, {failure} and finally {done}. Aborting `signal` cancels the command.
  */
 export async function run(system, words, { files = {}, onOutput = () => {}, signal } = {}) {
   let failure = null;

@@ -16,7 +16,7 @@ export const HEALTH = {
 };
 
 /** The initial state. */
-export const nothing = () => ({
+export const emptyState = () => ({
   at: 0,
   number: 0,
   oldest: 0,
@@ -61,7 +61,7 @@ function guarantee(raw) {
     id,
     system: text(given.system),
     title: text(given.title, id),
-    holds: typeof given.holds === "boolean" ? given.holds : null,
+    passed: typeof given.passed === "boolean" ? given.passed : null,
     since: number(given.since),
     checked: number(given.checked),
     evidence: list(given.evidence)
@@ -70,12 +70,12 @@ function guarantee(raw) {
   };
 }
 
-const put = (map, made) => {
-  if (made !== null) map.set(made.key ?? made.id, made);
+const put = (map, item) => {
+  if (item !== null) map.set(item.key ?? item.id, item);
 };
 
 /** The state after a snapshot. Earlier events are kept. */
-export function restored(state, raw) {
+export function applySnapshot(state, raw) {
   const given = record(raw);
   const nodes = new Map();
   for (const each of list(given.nodes)) put(nodes, node(each));
@@ -97,7 +97,7 @@ const newest = (logs) =>
   new Map(Object.entries(record(logs)).map(([key, last]) => [key, number(last)]));
 
 /** The state after a frame. */
-export function advanced(state, raw) {
+export function applyFrame(state, raw) {
   const given = record(raw);
   const next = {
     ...state,
@@ -116,14 +116,14 @@ export function advanced(state, raw) {
     for (const each of list(given.guarantees)) put(next.guarantees, guarantee(each));
   }
   if (list(given.events).length > 0) {
-    const heard = list(given.events)
+    const events = list(given.events)
       .map(record)
       .map((event) => ({
         at: number(event.at, next.at),
         node: text(event.node),
         text: text(event.text),
       }));
-    next.events = [...state.events, ...heard].slice(-EVENTS_LIMIT);
+    next.events = [...state.events, ...events].slice(-EVENTS_LIMIT);
   }
   if (list(given.actions).length > 0) {
     const done = list(given.actions)
@@ -134,7 +134,7 @@ export function advanced(state, raw) {
         ok: action.ok !== false,
         traceId: text(action.trace_id) || null,
         system: text(action.system),
-        answer: record(action.answer),
+        response: record(action.response),
       }));
     next.actions = [...state.actions, ...done].slice(-ACTIONS_LIMIT);
   }
@@ -166,21 +166,22 @@ export function roleOf(each) {
 export const leads = (each) => ["leader", "active"].includes(record(each.view).role);
 
 /** The active faults of a node, each as [icon, words]. */
-export function marks(each, now) {
+export function activeFaults(each, now) {
   const faults = each.faults;
   const all = [];
   const until = number(faults.suspended_until);
   if (until > now) {
     all.push(["pause", `suspended for ${Math.ceil((until - now) / 1000)} s`]);
   }
-  for (const severed of list(faults.cut).map(record)) {
+  for (const partition of list(faults.partitions).map(record)) {
     const peers =
-      list(severed.peers)
+      list(partition.peers)
         .map((peer) => text(peer, "?"))
         .join(", ") || "all";
     const effect =
-      { in: "receives nothing from", out: "sends nothing to" }[severed.direction] ?? "cut from";
-    all.push(["cut", `${effect} ${peers}`]);
+      { in: "receives nothing from", out: "sends nothing to" }[partition.direction] ??
+      "partitioned from";
+    all.push(["partition", `${effect} ${peers}`]);
   }
   if (list(faults.delay).length === 2) {
     all.push(["delay", `delayed ${number(faults.delay[0])}–${number(faults.delay[1])} ms`]);
@@ -191,10 +192,10 @@ export function marks(each, now) {
   return all;
 }
 
-/** Whether a fault at either node cuts the link between them. */
-export function severed(one, other) {
+/** Whether a partition at either node blocks the link between them. */
+export function isPartitioned(one, other) {
   const by = (from, to) =>
-    list(from.faults.cut).some((each) => {
+    list(from.faults.partitions).some((each) => {
       const peers = list(record(each).peers).map((peer) => text(peer));
       return peers.includes(to.name) || peers.includes(to.key);
     });
@@ -202,8 +203,8 @@ export function severed(one, other) {
 }
 
 /**
- * Pairs of peers by traffic or views: [one, other, forth, back] with the messages per second in
- * each direction.
+ * Pairs of peers by traffic or views: [one, other, forward, backward] with the messages per second
+ * in each direction.
  */
 export function links(state) {
   const pairs = new Map();
@@ -222,7 +223,7 @@ export function links(state) {
     for (const each of list(view.neighbours)) if (Array.isArray(each)) join(one, each[0], 0);
     for (const each of list(view.successors).slice(0, 1)) join(one, record(each).id, 0);
     if (view.leader !== null && view.leader !== undefined) join(one, view.leader, 0);
-    for (const each of list(one.faults.cut)) {
+    for (const each of list(one.faults.partitions)) {
       for (const peer of list(record(each).peers)) join(one, peer, 0);
     }
   }

@@ -4,12 +4,12 @@
 import { fetchJson } from "./http.js";
 
 const STALE_MS = 12_000;
-const PAUSES_MS = [300, 700, 1500, 3000, 6000, 10_000];
+const BACKOFF_MS = [300, 700, 1500, 3000, 6000, 10_000];
 
 export class Stream {
   /** `on` has snapshot(data), frame(data), locked(). */
   constructor(on) {
-    Object.assign(this, { on, heard: 0, connected: false, attempt: 0, locked: false });
+    Object.assign(this, { on, lastEventAt: 0, connected: false, attempt: 0, locked: false });
     setInterval(() => {
       if (this.connected && this.silence() > STALE_MS + 3000) this.start();
     }, 1000);
@@ -22,12 +22,12 @@ export class Stream {
 
   /** Milliseconds since the last event. */
   silence() {
-    return this.heard === 0 ? Infinity : Date.now() - this.heard;
+    return this.lastEventAt === 0 ? Infinity : Date.now() - this.lastEventAt;
   }
 
   /** Whether the shown state may be outdated. */
   get stale() {
-    return this.heard !== 0 && this.silence() > STALE_MS;
+    return this.lastEventAt !== 0 && this.silence() > STALE_MS;
   }
 
   start() {
@@ -37,14 +37,19 @@ export class Stream {
     const source = (this.source = new EventSource("/events"));
     for (const kind of ["snapshot", "frame", "alive"]) {
       source.addEventListener(kind, (event) => {
-        Object.assign(this, { heard: Date.now(), connected: true, locked: false, attempt: 0 });
+        Object.assign(this, {
+          lastEventAt: Date.now(),
+          connected: true,
+          locked: false,
+          attempt: 0,
+        });
         this.on[kind]?.(JSON.parse(event.data));
       });
     }
     source.addEventListener("error", () => this.fail(source));
   }
 
-  /** Asks for the token if it is missing, or else connects again after a pause. */
+  /** Prompts for the token if it is missing, or else reconnects after a backoff. */
   async fail(source) {
     source.close();
     this.connected = false;
@@ -55,8 +60,8 @@ export class Stream {
       this.on.locked();
       return;
     }
-    const pause = PAUSES_MS[Math.min(this.attempt, PAUSES_MS.length - 1)];
+    const delay = BACKOFF_MS[Math.min(this.attempt, BACKOFF_MS.length - 1)];
     this.attempt += 1;
-    this.timer = setTimeout(() => this.start(), pause * (0.8 + Math.random() * 0.4));
+    this.timer = setTimeout(() => this.start(), delay * (0.8 + Math.random() * 0.4));
   }
 }

@@ -3,7 +3,7 @@
 import { Commands } from "./commands.js";
 import { Keyed, element, page, setText, set, noNodes } from "./dom.js";
 import { Feed } from "./feed.js";
-import { cut, title, words } from "./format.js";
+import { truncate, title, words } from "./format.js";
 import { Guarantees } from "./guarantees.js";
 import { systems } from "./run.js";
 import { nodesOf } from "./state.js";
@@ -23,7 +23,7 @@ export class SystemView {
     this.commands = element("div");
     this.table = new Table(app);
     this.guarantees = new Guarantees();
-    this.feed = new Feed({ heading: "Events", most: 12, id: `${system}-feed` });
+    this.feed = new Feed({ heading: "Events", max: 12, id: `${system}-feed` });
     this.empty = noNodes(title(system), `ensemble up ${system}`);
     this.whole = element(
       "div.stack",
@@ -32,7 +32,7 @@ export class SystemView {
       element("div.halves", this.commands, this.guarantees.element),
       this.feed.element,
     );
-    this.element = page(cut(title(system), 60), this.about, this.empty, this.whole);
+    this.element = page(truncate(title(system), 60), this.about, this.empty, this.whole);
     this.load();
   }
 
@@ -92,7 +92,7 @@ class Table {
         const button = element("button", { "data-node": key, onclick: () => app.choose(key) });
         return { node: element("tr", element("th", { scope: "row" }, button)), button };
       },
-      (made, node) => this.draw(made, node),
+      (row, node) => this.draw(row, node),
     ).inOrder();
   }
 
@@ -112,15 +112,15 @@ class Table {
     this.rows.show(nodes.map((node) => [node.key, node]));
   }
 
-  draw(made, node) {
-    if (made.shown === node) return;
-    made.shown = node;
-    setText(made.button, node.name);
-    set(made.button, { "data-health": node.health });
+  draw(row, node) {
+    if (row.shown === node) return;
+    row.shown = node;
+    setText(row.button, node.name);
+    set(row.button, { "data-health": node.health });
     const view = record(node.view);
     const cells = [words(node.health), ...this.columns.map((name) => cell(view[name]))];
-    made.node.replaceChildren(
-      made.node.firstChild,
+    row.node.replaceChildren(
+      row.node.firstChild,
       ...cells.map((value) => element("td.numbers", value)),
     );
   }
@@ -132,4 +132,4 @@ const plain = (node) => (name) => {
   return value === null || typeof value !== "object";
 };
 
-const cell = (value) => (value === null || value === undefined ? "–" : cut(String(value), 24));
+const cell = (value) => (value === null || value === undefined ? "–" : truncate(String(value), 24));

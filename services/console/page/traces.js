@@ -2,7 +2,7 @@
 
 import { fetchJson } from "./http.js";
 import { Keyed, element, field, lead, page, setText, set } from "./dom.js";
-import { bytes, clock, count, cut, some, span } from "./format.js";
+import { bytes, clock, count, truncate, some, span } from "./format.js";
 import { byName, list, number, record, text } from "./values.js";
 import { Waterfall, colour } from "./waterfall.js";
 
@@ -24,7 +24,7 @@ export class TracesView {
       autocomplete: "off",
       spellcheck: "false",
     });
-    this.least = element("input#trace-least", {
+    this.minDuration = element("input#trace-min-duration", {
       type: "number",
       min: 0,
       step: "any",
@@ -38,7 +38,7 @@ export class TracesView {
       "Export as OTLP JSON",
     );
     this.stats = element("p.soft.numbers#trace-stats");
-    this.wrong = element("p.error#trace-error", { role: "alert" });
+    this.errorText = element("p.error#trace-error", { role: "alert" });
     const rows = element("ol.traces#trace-list");
     this.rows = new Keyed(rows, (key) => row(key), drawRow).inOrder();
     this.empty = element("div.empty#traces-empty");
@@ -57,20 +57,20 @@ export class TracesView {
       field("Node", this.node),
       this.names,
       field("Text", this.text),
-      field("Minimum ms", this.least),
+      field("Minimum ms", this.minDuration),
       element("label.check", this.errors, "errors only"),
       element("label.check", this.auto, "refresh"),
       this.export,
     );
     for (const each of [this.service, this.errors])
       each.addEventListener("change", () => this.load());
-    for (const each of [this.node, this.text, this.least]) {
+    for (const each of [this.node, this.text, this.minDuration]) {
       each.addEventListener("input", () => {
         clearTimeout(this.typing);
         this.typing = setTimeout(() => this.load(), 250);
       });
     }
-    this.whole = element("div.stack", filter, this.wrong, this.empty, rows, this.stats);
+    this.whole = element("div.stack", filter, this.errorText, this.empty, rows, this.stats);
     this.waterfall = new Waterfall(app);
     this.lead = lead(
       "How each request moved through the processes. ",
@@ -85,12 +85,12 @@ export class TracesView {
   }
 
   route(rest) {
-    const asked = rest.startsWith("?") || rest === "";
-    this.id = asked ? "" : rest;
-    this.whole.hidden = !asked;
-    this.lead.hidden = !asked;
-    this.heading.hidden = !asked;
-    if (asked) {
+    const isList = rest.startsWith("?") || rest === "";
+    this.id = isList ? "" : rest;
+    this.whole.hidden = !isList;
+    this.lead.hidden = !isList;
+    this.heading.hidden = !isList;
+    if (isList) {
       const query = new URLSearchParams(rest);
       const service = query.get("service");
       if (service !== null) {
@@ -110,7 +110,7 @@ export class TracesView {
     if (this.service.value) query.set("service", this.service.value);
     if (this.node.value.trim()) query.set("node", this.node.value.trim());
     if (this.text.value.trim()) query.set("text", this.text.value.trim());
-    if (Number(this.least.value) > 0) query.set("min_ms", this.least.value);
+    if (Number(this.minDuration.value) > 0) query.set("min_ms", this.minDuration.value);
     if (this.errors.checked) query.set("errors", "1");
     return query;
   }
@@ -119,7 +119,7 @@ export class TracesView {
     for (const name of names) {
       if (name === "" || this.services.has(name)) continue;
       this.services.add(name);
-      this.service.append(element("option", { value: name }, cut(name, 40)));
+      this.service.append(element("option", { value: name }, truncate(name, 40)));
     }
   }
 
@@ -143,7 +143,7 @@ export class TracesView {
     query.set("limit", "100");
     try {
       const found = record(await fetchJson(`/traces?${query}`, this.abort.signal));
-      setText(this.wrong, "");
+      setText(this.errorText, "");
       const traces = list(found.traces)
         .map(record)
         .filter((each) => text(each.trace_id) !== "");
@@ -160,7 +160,7 @@ export class TracesView {
       this.showEmpty(traces.length === 0, filtered);
       this.showStats(record(found.stats));
     } catch (error) {
-      if (error.name !== "AbortError") setText(this.wrong, error.message);
+      if (error.name !== "AbortError") setText(this.errorText, error.message);
     }
   }
 
@@ -233,28 +233,28 @@ function row(key) {
   return { node: element("li", link), ...parts };
 }
 
-function drawRow(made, { each, longest }) {
+function drawRow(parts, { each, longest }) {
   const name = text(each.name, "?");
-  setText(made.name, cut(name.split("/").at(-1) || name, 60));
+  setText(parts.name, truncate(name.split("/").at(-1) || name, 60));
   setText(
-    made.who,
-    ` ${cut(text(each.service), 30)}${text(each.node) ? ` ${cut(text(each.node), 14)}` : ""}`,
+    parts.who,
+    ` ${truncate(text(each.service), 30)}${text(each.node) ? ` ${truncate(text(each.node), 14)}` : ""}`,
   );
-  set(made.name, { title: name });
-  setText(made.at, clock(each.start, true));
-  setText(made.took, span(each.duration_us));
-  made.bar.style.width = `${Math.max(1, (number(each.duration_us) / longest) * 100)}%`;
+  set(parts.name, { title: name });
+  setText(parts.at, clock(each.start, true));
+  setText(parts.took, span(each.duration_us));
+  parts.bar.style.width = `${Math.max(1, (number(each.duration_us) / longest) * 100)}%`;
   setText(
-    made.spans,
+    parts.spans,
     `${some(each.spans, "span")}${each.complete === false ? ", incomplete" : ""}`,
   );
-  setText(made.errors, number(each.errors) > 0 ? some(each.errors, "error") : "");
+  setText(parts.errors, number(each.errors) > 0 ? some(each.errors, "error") : "");
   const services = list(each.services)
     .map((one) => text(one))
     .join("|");
-  if (made.known !== services) {
-    made.known = services;
-    made.services.replaceChildren(
+  if (parts.known !== services) {
+    parts.known = services;
+    parts.services.replaceChildren(
       ...services
         .split("|")
         .filter(Boolean)

@@ -25,10 +25,10 @@ const scalar = (value) => value === null || typeof value !== "object";
 function flat(value, depth = 0) {
   if (scalar(value)) return true;
   const inner = Object.values(value);
-  const most = Array.isArray(value) && inner.every(scalar) ? ITEMS_LIMIT : 4;
+  const max = Array.isArray(value) && inner.every(scalar) ? ITEMS_LIMIT : 4;
   return (
     depth < 2 &&
-    inner.length <= most &&
+    inner.length <= max &&
     inner.every((each) => flat(each, depth + 1)) &&
     (depth > 0 ||
       inner.every(scalar) ||
@@ -86,7 +86,7 @@ export class Tree {
           this.leaves.push([here, leaf]);
           return element("div.leaf", element("dt", name), leaf);
         }
-        const many = Array.isArray(each) ? ` (${each.length})` : "";
+        const total = Array.isArray(each) ? ` (${each.length})` : "";
         return element(
           "div",
           element("dt.unseen", name),
@@ -95,7 +95,7 @@ export class Tree {
             element(
               "details",
               { open: depth === 0 && Object.keys(each).length <= 6 },
-              element("summary", name + many),
+              element("summary", name + total),
               this.build(each, here, depth + 1),
             ),
           ),

@@ -30,4 +30,4 @@ export function place(value) {
 export const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 /** Limits a value to a range. */
-export const clamp = (value, least, most) => Math.max(least, Math.min(most, value));
+export const clamp = (value, min, max) => Math.max(min, Math.min(max, value));

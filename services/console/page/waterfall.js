@@ -4,7 +4,7 @@
 import { fetchJson } from "./http.js";
 import { element, set, setText, svg } from "./dom.js";
 import { Flights } from "./flights.js";
-import { clock, count, cut, some, span as length, words } from "./format.js";
+import { clock, count, truncate, some, span as length, words } from "./format.js";
 import { OverviewPicture } from "./overview.js";
 import { extent, nodeOf, path, tree } from "./spans.js";
 import { list, record, text } from "./values.js";
@@ -34,7 +34,7 @@ export class Waterfall {
     this.axis = element("div.axis.numbers.soft", { "aria-hidden": "true" });
     this.rows = element("ol.waterfall#waterfall");
     this.detail = element("section.span-detail#span-detail", { "aria-label": "Selected span" });
-    this.wrong = element("p.error", { role: "alert" });
+    this.errorText = element("p.error", { role: "alert" });
     this.again = element(
       "button.quiet#trace-play",
       { onclick: () => this.fly() },
@@ -46,7 +46,7 @@ export class Waterfall {
       element("p", element("a", { href: "#/traces" }, "← All traces")),
       this.heading,
       this.lead,
-      this.wrong,
+      this.errorText,
       element("div.row.between", this.services, element("div.row", this.again, this.export)),
       element("div.waterfall-columns", element("div.scroll", this.axis, this.rows), this.detail),
       element("h3", "Path over the nodes"),
@@ -66,7 +66,7 @@ export class Waterfall {
     this.element.hidden = false;
     this.id = id;
     const opened = (this.opened = Symbol(id));
-    setText(this.wrong, "");
+    setText(this.errorText, "");
     setText(this.heading, "Trace");
     setText(this.lead, "Waiting for its spans…");
     const href = `/traces.otlp?text=${encodeURIComponent(id)}`;
@@ -74,27 +74,27 @@ export class Waterfall {
     // Spans are sent in batches and arrive some seconds after the response.
     for (let attempt = 0; attempt < 20 && this.opened === opened; attempt += 1) {
       try {
-        const answer = await fetchJson(`/traces/${encodeURIComponent(id)}`);
+        const response = await fetchJson(`/traces/${encodeURIComponent(id)}`);
         if (this.opened !== opened) return;
-        if (answer === null && attempt >= 12) {
+        if (response === null && attempt >= 12) {
           setText(
             this.lead,
             "No spans of this trace. They were not received, or were dropped for newer ones.",
           );
           return;
         }
-        setText(this.wrong, "");
-        if (answer !== null) {
-          const trace = record(answer);
-          const many = list(trace.spans).length;
-          if (many !== this.many) this.show(trace);
-          this.many = many;
+        setText(this.errorText, "");
+        if (response !== null) {
+          const trace = record(response);
+          const total = list(trace.spans).length;
+          if (total !== this.total) this.show(trace);
+          this.total = total;
           if (trace.complete !== false && !this.isFresh()) return;
         }
       } catch (error) {
         if (this.opened !== opened) return;
         setText(this.lead, "");
-        setText(this.wrong, error.message);
+        setText(this.errorText, error.message);
         return;
       }
       await new Promise((done) => {
@@ -116,7 +116,7 @@ export class Waterfall {
     const errors = this.spans.filter((each) => each.error !== null).length;
     setText(
       this.heading,
-      root ? cut(root.name.split("/").at(-1) || root.name, 80) : "An empty trace",
+      root ? truncate(root.name.split("/").at(-1) || root.name, 80) : "An empty trace",
     );
     setText(
       this.lead,
@@ -126,7 +126,7 @@ export class Waterfall {
         root && clock(root.start, true),
         errors > 0 && `${errors} with errors`,
         trace.complete === false && "incomplete: some spans are missing",
-        cut(this.id, 40),
+        truncate(this.id, 40),
       ]
         .filter(Boolean)
         .join(" · "),
@@ -139,7 +139,7 @@ export class Waterfall {
           element(
             "li",
             element("i.service", { style: { background: colour(each) } }),
-            cut(each, 40),
+            truncate(each, 40),
           ),
         ),
     );
@@ -155,7 +155,7 @@ export class Waterfall {
       this.rows.append(
         element("li.soft", `${count(this.spans.length - ROWS)} more spans are in the export.`),
       );
-    this.pathed = null;
+    this.pathLayout = null;
     this.update(this.app);
     this.fly();
   }
@@ -206,7 +206,7 @@ export class Waterfall {
     const key = nodeOf(each, this.app.state);
     const pair = (name, value) => element("div.leaf", element("dt", name), element("dd", value));
     this.detail.replaceChildren(
-      element("h3", cut(each.name, 120)),
+      element("h3", truncate(each.name, 120)),
       each.error === null ? "" : element("p.error", each.error),
       element(
         "div.tree",
@@ -246,8 +246,8 @@ export class Waterfall {
     if (this.element.hidden || !this.spans) return;
     this.overview.update(app);
     const { layout } = this.overview;
-    if (!layout || this.pathed === layout) return;
-    this.pathed = layout;
+    if (!layout || this.pathLayout === layout) return;
+    this.pathLayout = layout;
     this.lines.replaceChildren(
       ...this.steps().map(([from, to]) =>
         svg("line", { x1: from.x, y1: from.y, x2: to.x, y2: to.y }),
@@ -281,9 +281,9 @@ export class Waterfall {
 
   close() {
     this.opened = null;
-    this.many = -1;
+    this.total = -1;
     this.spans = null;
-    this.pathed = null;
+    this.pathLayout = null;
     this.element.hidden = true;
     this.flights.clear();
     for (const each of [this.lines, this.services, this.axis, this.rows]) each.replaceChildren();

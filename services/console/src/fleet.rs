@@ -68,7 +68,7 @@ async fn watch_target(connector: Connector, target: Target, reports: mpsc::Sende
                 }
                 let watcher = watch::Watcher::new(&connector, &target.service, address, &reports);
                 // Connection attempts repeat forever and would fill the traces.
-                tokio::spawn(Span::quiet().scope(watcher.run()))
+                tokio::spawn(Span::unsampled().scope(watcher.run()))
             });
         }
         if !is_name {

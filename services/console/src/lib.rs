@@ -24,4 +24,4 @@ mod state;
 mod traces;
 mod web;
 
-pub use self::role::{CONSOLE, ROLES, notifications};
+pub use self::role::{CONSOLE, ROLES, warnings};

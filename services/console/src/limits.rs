@@ -5,7 +5,7 @@ use serde_json::{Number, Value};
 /// The largest integer that JavaScript represents exactly.
 pub(crate) const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
 
-/// Truncates a text to this many characters, and marks the cut with `…`.
+/// Truncates a text to this many characters, and marks the truncation with `…`.
 pub(crate) fn truncate_text(mut text: String, limit: usize) -> String {
     if let Some((end, _)) = text.char_indices().nth(limit) {
         text.truncate(end);

@@ -16,8 +16,8 @@ const TEXT_LIMIT: usize = 8 << 10;
 const TARGET_LIMIT: usize = 128;
 /// The memory of a line without its text.
 const LINE_BYTES: usize = 128;
-/// Milliseconds between two notices to pages that logs have grown.
-const NOTICE_INTERVAL_MS: u64 = 500;
+/// Milliseconds between two notifications to pages that logs have grown.
+const NOTIFICATION_INTERVAL_MS: u64 = 500;
 
 #[derive(Debug)]
 struct Line {
@@ -33,12 +33,12 @@ impl Line {
     }
 
     fn as_json(&self) -> Value {
-        let LogLine { at_ms, target, message, fields, cut, .. } = &self.content;
+        let LogLine { at_ms, target, message, fields, truncated, .. } = &self.content;
         let level =
             self.content.level().as_str_name().trim_start_matches("LOG_LEVEL_").to_lowercase();
         let fields = serde_json::from_str(fields).map_or_else(|_| json!({}), quote_large_integers);
         json!({ "number": self.number, "at": at_ms, "level": level, "target": target,
-                "message": message, "fields": fields, "cut": cut })
+                "message": message, "fields": fields, "truncated": truncated })
     }
 }
 
@@ -76,8 +76,8 @@ impl Logs {
         let fields = if is_object && fits { line.fields } else { "{}".to_owned() };
         let message = truncate_text(line.message, TEXT_LIMIT);
         let target = truncate_text(line.target, TARGET_LIMIT);
-        let (at_ms, cut) = (line.at_ms.min(MAX_SAFE_INTEGER), line.cut || !fits);
-        let content = LogLine { at_ms, level: line.level, target, message, fields, cut };
+        let (at_ms, truncated) = (line.at_ms.min(MAX_SAFE_INTEGER), line.truncated || !fits);
+        let content = LogLine { at_ms, level: line.level, target, message, fields, truncated };
         self.number += 1;
         let line = Line { number: self.number, content };
         let log = self.nodes.entry(key.to_owned()).or_default();
@@ -90,8 +90,8 @@ impl Logs {
         }
         while self.bytes > ALL_BYTES_LIMIT {
             // Drops lines of the longest log, so that a node with few lines keeps them.
-            let most = self.nodes.values_mut().max_by_key(|log| log.bytes);
-            self.bytes -= most.map_or(0, NodeLog::drop_first);
+            let longest = self.nodes.values_mut().max_by_key(|log| log.bytes);
+            self.bytes -= longest.map_or(0, NodeLog::drop_first);
         }
     }
 
@@ -109,10 +109,10 @@ impl Logs {
         self.nodes.iter().map(|(key, log)| (key.clone(), log.last)).collect()
     }
 
-    /// The same for nodes with new lines since the last notice. Empty if that was too recent.
+    /// The same for nodes with new lines since the last notification. Empty if that was too recent.
     pub(crate) fn changed(&mut self, at: u64) -> BTreeMap<String, u64> {
         let (when, number) = self.notified;
-        if number == self.number || at.abs_diff(when) < NOTICE_INTERVAL_MS {
+        if number == self.number || at.abs_diff(when) < NOTIFICATION_INTERVAL_MS {
             return BTreeMap::new();
         }
         self.notified = (at, self.number);
@@ -121,10 +121,10 @@ impl Logs {
     }
 
     /// The lines of a node from this level up and after this line number, the oldest first.
-    pub(crate) fn list(&self, key: &str, least: LogLevel, after: u64) -> Value {
+    pub(crate) fn list(&self, key: &str, min_level: LogLevel, after: u64) -> Value {
         let log = self.nodes.get(key);
         let lines = log.into_iter().flat_map(|log| &log.lines);
-        let lines = lines.filter(|line| line.content.level() <= least && line.number > after);
+        let lines = lines.filter(|line| line.content.level() <= min_level && line.number > after);
         let lines = lines.map(Line::as_json).collect::<Vec<_>>();
         json!({ "node": key, "last": log.map_or(0, |log| log.last), "lines": lines })
     }
@@ -141,12 +141,12 @@ mod tests {
             target: "raft::service".into(),
             message: message.into(),
             fields: fields.into(),
-            cut: false,
+            truncated: false,
         }
     }
 
-    fn lines(logs: &Logs, key: &str, least: LogLevel, after: u64) -> Vec<Value> {
-        let list = logs.list(key, least, after);
+    fn lines(logs: &Logs, key: &str, min_level: LogLevel, after: u64) -> Vec<Value> {
+        let list = logs.list(key, min_level, after);
         list["lines"].as_array().expect("a list").clone()
     }
 
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(
             all[0],
             json!({ "number": 1, "at": 1_000, "level": "info", "target": "raft::service",
-                    "message": "serving", "fields": { "term": 3 }, "cut": false })
+                    "message": "serving", "fields": { "term": 3 }, "truncated": false })
         );
         assert_eq!((&all[1]["message"], &all[1]["number"]), (&json!("<b>lost</b>"), &json!(3)));
         assert!(all[2]["message"].as_str().is_some_and(|text| text.starts_with("12 lines")));
@@ -181,8 +181,11 @@ mod tests {
         logs.add("a/1", line(LogLevel::Info, "x", "{}"));
         assert_eq!(logs.changed(1_000), BTreeMap::from([("a/1".into(), 1)]));
         logs.add("a/2", line(LogLevel::Info, "x", "{}"));
-        assert!(logs.changed(1_000 + NOTICE_INTERVAL_MS - 1).is_empty(), "too soon");
-        assert_eq!(logs.changed(1_000 + NOTICE_INTERVAL_MS), BTreeMap::from([("a/2".into(), 2)]));
+        assert!(logs.changed(1_000 + NOTIFICATION_INTERVAL_MS - 1).is_empty(), "too soon");
+        assert_eq!(
+            logs.changed(1_000 + NOTIFICATION_INTERVAL_MS),
+            BTreeMap::from([("a/2".into(), 2)])
+        );
         assert!(logs.changed(9_000).is_empty());
         logs.forget("a/1");
         assert_eq!(logs.last(), BTreeMap::from([("a/2".into(), 2)]));
@@ -196,13 +199,13 @@ mod tests {
         let nested = format!("{}{}", "[".repeat(2_000), "]".repeat(2_000));
         for number in 0..8_000 {
             let key = format!("loud/{}", number % 40);
-            let said = match number % 4 {
+            let entry = match number % 4 {
                 0 => line(LogLevel::Info, &long, "{}"),
                 1 => line(LogLevel::Info, "large fields", &format!("{{\"a\":\"{long}\"}}")),
                 2 => line(LogLevel::Info, "nested fields", &format!("{{\"a\":{nested}}}")),
                 _ => LogLine { level: 99, at_ms: u64::MAX, ..line(LogLevel::Info, "x", "7") },
             };
-            logs.add(&key, said);
+            logs.add(&key, entry);
         }
         let bytes = logs.nodes.values().map(|log| log.bytes).sum::<usize>();
         assert_eq!(bytes, logs.bytes);

@@ -40,7 +40,7 @@ pub(crate) struct Node {
     pub(crate) since: u64,
     pub(crate) started: Option<u64>,
     pub(crate) faults_on: bool,
-    pub(crate) faults: Faults,
+    pub(crate) faults: ActiveFaults,
     /// Messages per second to each peer.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) traffic: BTreeMap<String, u64>,
@@ -50,12 +50,13 @@ pub(crate) struct Node {
     pub(crate) viewed: u64,
 }
 
+/// The faults that are currently injected into a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Faults {
+pub(crate) struct ActiveFaults {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) suspended_until: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) cut: Vec<Cut>,
+    pub(crate) partitions: Vec<Partition>,
     /// The shortest and the longest delay of a message, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) delay: Option<(u32, u32)>,
@@ -64,16 +65,16 @@ pub(crate) struct Faults {
     pub(crate) drop: Option<f64>,
 }
 
-impl Faults {
+impl ActiveFaults {
     pub(crate) fn apply(&mut self, fault: &Injection, at: u64) {
         match fault {
             Injection::Suspend { for_ms } => self.suspended_until = Some(at + u64::from(*for_ms)),
             Injection::Crash | Injection::Heal => *self = Self::default(),
-            Injection::Cut { peers, direction } => {
-                let cut = Cut { peers: peers.clone(), direction: *direction };
-                // The same cut twice is one cut.
-                if !self.cut.contains(&cut) {
-                    self.cut.push(cut);
+            Injection::Partition { peers, direction } => {
+                let partition = Partition { peers: peers.clone(), direction: *direction };
+                // A repeated partition is recorded once.
+                if !self.partitions.contains(&partition) {
+                    self.partitions.push(partition);
                 }
             }
             Injection::Delay { min_ms, max_ms } => self.delay = Some((*min_ms, *max_ms)),
@@ -84,7 +85,7 @@ impl Faults {
 
 /// Peers whose messages are blocked; all peers if the list is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Cut {
+pub(crate) struct Partition {
     pub(crate) peers: Vec<String>,
     pub(crate) direction: Direction,
 }
@@ -103,7 +104,7 @@ pub(crate) struct Action {
     pub(crate) system: &'static str,
     pub(crate) text: String,
     pub(crate) ok: bool,
-    pub(crate) answer: Value,
+    pub(crate) response: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) trace_id: Option<String>,
 }
@@ -152,7 +153,7 @@ impl EncodedFrame {
         let mut text = format!("event: {kind}\nid: {number}\ndata: ").into_bytes();
         let begin = text.len();
         let written = serde_json::to_writer(&mut text, content);
-        written.expect("strings for keys, and no numbers that JSON has not");
+        written.expect("all keys are strings, and all numbers are finite");
         let json = begin..text.len();
         text.extend(b"\n\n");
         Self { event: text.into_boxed_slice().into(), json }
@@ -180,18 +181,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repeated_cut_is_recorded_once() {
-        let mut faults = Faults::default();
-        let cut = |peer: &str| {
+    fn repeated_partition_is_recorded_once() {
+        let mut faults = ActiveFaults::default();
+        let partition = |peer: &str| {
             let (peers, direction) = (vec![peer.to_owned()], Direction::Both);
-            Injection::Cut { peers, direction }
+            Injection::Partition { peers, direction }
         };
         for peer in ["2", "2", "3", "2"] {
-            faults.apply(&cut(peer), 1_000);
+            faults.apply(&partition(peer), 1_000);
         }
-        let peers = faults.cut.iter().flat_map(|cut| &cut.peers).collect::<Vec<_>>();
+        let peers =
+            faults.partitions.iter().flat_map(|partition| &partition.peers).collect::<Vec<_>>();
         assert_eq!(peers, ["2", "3"]);
         faults.apply(&Injection::Heal, 1_000);
-        assert_eq!(faults, Faults::default());
+        assert_eq!(faults, ActiveFaults::default());
     }
 }

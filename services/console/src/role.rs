@@ -143,12 +143,12 @@ fn login(given: Option<String>, address: SocketAddr, has_secret: bool) -> (Optio
     }
 }
 
-/// What `ensemble up` says when it has started a role with these settings.
-pub fn notifications(role: &str, settings: &Environment) -> Vec<&'static str> {
+/// The hints that `ensemble up` prints when it has started a role with these settings.
+pub fn warnings(role: &str, settings: &Environment) -> Vec<&'static str> {
     let is_generated =
         role == CONSOLE.name && has_secret(settings) && settings.get("CONSOLE_TOKEN").is_none();
     let notification =
-        "The console demands a login: `ensemble logs console` shows a link with its token";
+        "The console requires a login: `ensemble logs console` shows a link with its token";
     is_generated.then_some(notification).into_iter().collect()
 }
 
@@ -221,9 +221,9 @@ mod tests {
         for variable in ["TASKS_TOKEN", "TASKS_TOKEN_FILE", "TRANSFER_KEY", "ENSEMBLE_TLS_DIR"] {
             assert!(token("127.0.0.1:8080", variable).is_some(), "{variable}");
         }
-        let drawn = ["0.0.0.0:8080", "10.0.0.1:8080"].map(|address| token(address, "HOME"));
-        let [Some(one), Some(other)] = drawn else {
-            panic!("the console accepts requests without a token: {drawn:?}");
+        let generated = ["0.0.0.0:8080", "10.0.0.1:8080"].map(|address| token(address, "HOME"));
+        let [Some(one), Some(other)] = generated else {
+            panic!("the console accepts requests without a token: {generated:?}");
         };
         assert!(one.len() == 32 && one != other, "{one} {other}");
         let short = ConsoleSettings { token: Some("short".into()), ..settings("0.0.0.0:8080") };
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn forwarding_to_the_console_itself_is_rejected() {
         let itself = Some("this is the console itself");
-        for (own, url, wrong) in [
+        for (own, url, reason) in [
             ("127.0.0.1:4317", "http://127.0.0.1:4318", None),
             ("127.0.0.1:4317", "http://127.0.0.2:4317", None),
             ("127.0.0.1:4317", "https://collector:4317", None),
@@ -256,11 +256,11 @@ mod tests {
             let (traces, forward) = (Some(own.to_owned()), Some(url.to_owned()));
             let settings = ConsoleSettings { traces, forward, ..settings("127.0.0.1:8080") };
             let error = Config::new(settings).err().map(|error| format!("{error:#}"));
-            let is_expected = |(error, wrong): (&String, &str)| {
-                error.starts_with("CONSOLE_FORWARD") && error.contains(wrong)
+            let is_expected = |(error, reason): (&String, &str)| {
+                error.starts_with("CONSOLE_FORWARD") && error.contains(reason)
             };
-            assert_eq!(error.is_some(), wrong.is_some(), "{url}: {error:?}");
-            assert!(error.as_ref().zip(wrong).is_none_or(is_expected), "{url}: {error:?}");
+            assert_eq!(error.is_some(), reason.is_some(), "{url}: {error:?}");
+            assert!(error.as_ref().zip(reason).is_none_or(is_expected), "{url}: {error:?}");
         }
     }
 
@@ -276,8 +276,8 @@ mod tests {
         };
         let expected = [("a", "x:1"), ("b", "y:2")].map(parse_target);
         assert_eq!(targets(" a=x:1, b=y:2,,").expect("well formed"), expected);
-        for wrong in ["a=x:1,b=y", "x:1", "=x:1", "a="] {
-            let error = targets(wrong).expect_err(wrong).to_string();
+        for invalid in ["a=x:1,b=y", "x:1", "=x:1", "a="] {
+            let error = targets(invalid).expect_err(invalid).to_string();
             assert!(error.starts_with("CONSOLE_NODES: "), "{error}");
         }
     }

@@ -1,6 +1,6 @@
 //! The observed state of the cluster: its nodes, the changes since the last frame, and the history.
 //!
-//! This is a plain value. PendingRequests pass the current time.
+//! This is a plain value. Callers pass the current time.
 
 mod history;
 #[cfg(test)]
@@ -21,7 +21,9 @@ use self::history::History;
 use self::traffic::{Meter, Rates};
 use crate::limits::{quote_large_integers, truncate_text};
 use crate::logs::Logs;
-use crate::messages::{Action, EncodedFrame, Event, Faults, Frame, Health, Node, Nodes, Snapshot};
+use crate::messages::{
+    Action, ActiveFaults, EncodedFrame, Event, Frame, Health, Node, Nodes, Snapshot,
+};
 use crate::traces::Stats;
 
 const NODES_LIMIT: usize = 1024;
@@ -43,9 +45,10 @@ const LAG_LIMIT: u64 = 300;
 pub(crate) enum Update {
     Identity(Identity),
     Health(Health),
-    Faults(bool),
+    /// Whether the process has fault injection enabled.
+    FaultsEnabled(bool),
     View(String),
-    /// An event in the words of the node.
+    /// An event as the node describes it.
     Event(String),
     /// The uptime in microseconds, and the messages sent since the start by peer.
     Traffic(u64, BTreeMap<String, u64>),
@@ -111,18 +114,18 @@ impl ClusterState {
             return self.remove_node(at, &key);
         }
         let Some(node) = self.nodes.get_mut(&key) else { return };
-        let mut shown = None;
+        let mut new_view = None;
         match update {
             Update::Health(health) if node.health != health => {
                 (node.health, node.since) = (health, at);
             }
-            Update::Faults(on) if node.faults_on != on => node.faults_on = on,
+            Update::FaultsEnabled(on) if node.faults_on != on => node.faults_on = on,
             Update::View(view) => match serde_json::from_str::<Value>(&view) {
                 Ok(view) if view.is_object() => {
                     let view = quote_large_integers(view);
                     let text = to_raw_value(&view).expect("a value is JSON");
                     (node.view, node.viewed) = (Some(text), at);
-                    shown = Some(view);
+                    new_view = Some(view);
                 }
                 Ok(_) | Err(_) => {
                     return self.add_event(at, key, "its view is malformed".to_owned());
@@ -132,9 +135,12 @@ impl ClusterState {
             Update::Traffic(alive_us, sent) => return self.update_traffic(at, key, alive_us, sent),
             Update::Log(line) => return self.logs.add(&key, line),
             Update::MissedLogs(count) => return self.logs.add_missed(at, &key, count),
-            Update::Health(_) | Update::Faults(_) | Update::Identity(_) | Update::Removed => return,
+            Update::Health(_)
+            | Update::FaultsEnabled(_)
+            | Update::Identity(_)
+            | Update::Removed => return,
         }
-        self.check_guarantees(at, &key, shown);
+        self.check_guarantees(at, &key, new_view);
         self.changed.insert(key);
     }
 
@@ -152,17 +158,17 @@ impl ClusterState {
     }
 
     /// Checks the guarantees with this view of the node, or else with its latest.
-    fn check_guarantees(&mut self, at: u64, key: &str, shown: Option<Value>) {
+    fn check_guarantees(&mut self, at: u64, key: &str, new_view: Option<Value>) {
         let Some(node) = self.nodes.get(key) else { return };
         let parse = |text: &RawValue| serde_json::from_str(text.get()).expect("it was a value");
-        let view = shown.or_else(|| node.view.as_deref().map(parse));
+        let view = new_view.or_else(|| node.view.as_deref().map(parse));
         let observed = Observation {
             key,
             name: &node.name,
             view: view.as_ref(),
             reachable: node.health != Health::Unreachable,
             started: node.started,
-            faulty: node.faults != Faults::default(),
+            faulty: node.faults != ActiveFaults::default(),
         };
         if let Some(checker) = self.checkers.get_mut(&*node.system) {
             checker.observe(at, &observed);
@@ -203,7 +209,7 @@ impl ClusterState {
             since: at,
             started: identity.started,
             faults_on: false,
-            faults: Faults::default(),
+            faults: ActiveFaults::default(),
             traffic: Rates::new(),
             view: None,
             viewed: at,
@@ -215,7 +221,7 @@ impl ClusterState {
         };
         if is_restarted(node.started, identity.started) {
             node.started = identity.started;
-            node.faults = Faults::default();
+            node.faults = ActiveFaults::default();
         }
         (node.role, node.address, node.host) = (role, address.to_string(), host);
         // The node has moved: its old address no longer reports on it.
@@ -237,7 +243,12 @@ impl ClusterState {
         }
     }
 
-    pub(crate) fn set_faults(&mut self, at: u64, key: &str, change: impl FnOnce(&mut Faults)) {
+    pub(crate) fn set_faults(
+        &mut self,
+        at: u64,
+        key: &str,
+        change: impl FnOnce(&mut ActiveFaults),
+    ) {
         if let Some(node) = self.nodes.get_mut(key) {
             change(&mut node.faults);
             self.check_guarantees(at, key, None);
@@ -246,9 +257,9 @@ impl ClusterState {
     }
 
     pub(crate) fn add_action(&mut self, action: Action) {
-        // A command that fails because its answer is incomplete has an answer, too.
+        // A command that fails because its response is incomplete has a response, too.
         if let Some(checker) = self.checkers.get_mut(action.system) {
-            checker.answered(action.at, &action.answer);
+            checker.on_response(action.at, &action.response);
         }
         if self.actions.len() < FRAME_EVENTS_LIMIT {
             self.actions.push(action);
@@ -259,7 +270,7 @@ impl ClusterState {
     pub(crate) fn frame(&mut self, at: u64, spans: Option<Stats>) -> Option<EncodedFrame> {
         self.remove_outdated(at);
         let is_check_due = CHECK_INTERVAL_MS <= at.abs_diff(self.checked_at);
-        // The counts of spans change all the time, so viewers get them once a second.
+        // The counts of spans change all the time, so viewers get them once per second.
         let are_counts_due = is_check_due && at / 1_000 != self.checked_at / 1_000;
         if is_check_due {
             self.checked_at = at;
@@ -301,8 +312,8 @@ impl ClusterState {
 
     /// Returns the log lines of a node from this level up and after this line number. Returns
     /// `None` if the node is unknown.
-    pub(crate) fn log(&self, key: &str, least: LogLevel, after: u64) -> Option<Value> {
-        self.nodes.contains_key(key).then(|| self.logs.list(key, least, after))
+    pub(crate) fn log(&self, key: &str, min_level: LogLevel, after: u64) -> Option<Value> {
+        self.nodes.contains_key(key).then(|| self.logs.list(key, min_level, after))
     }
 
     /// Removes nodes that are unreachable for too long, and ends suspensions and outdated traffic.

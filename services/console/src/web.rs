@@ -91,11 +91,11 @@ impl Console {
     }
 
     fn state(&self) -> MutexGuard<'_, ClusterState> {
-        self.0.state.lock().expect("no holder panics")
+        self.0.state.lock().expect("the lock is not poisoned")
     }
 
     fn traces(&self) -> MutexGuard<'_, Traces> {
-        self.0.traces.lock().expect("no holder panics")
+        self.0.traces.lock().expect("the lock is not poisoned")
     }
 
     pub(crate) fn receiver(&self) -> Receiver {
@@ -140,7 +140,7 @@ pub(crate) fn pages(console: &Console) -> Router {
         .route("/events", get(stream::events))
         .route("/history", get(history))
         .route("/logs", get(logs))
-        .route("/break", post(inject_fault))
+        .route("/faults", post(inject_fault))
         .route("/run", post(run::run))
         .route("/systems", get(run::systems))
         .route("/traces", get(traces::list))
@@ -191,11 +191,11 @@ async fn logs(State(console): State<Console>, Query(query): Query<LogQuery>) -> 
     let LogQuery { node, level, after } = query;
     let level = level.filter(|level| !level.is_empty()).unwrap_or_else(|| "trace".to_owned());
     let name = format!("LOG_LEVEL_{}", level.to_uppercase());
-    let Some(least) = LogLevel::from_str_name(&name) else {
-        let wrong = format!("level={level}: not one of error, warn, info, debug and trace");
-        return reject(StatusCode::BAD_REQUEST, &wrong);
+    let Some(min_level) = LogLevel::from_str_name(&name) else {
+        let reason = format!("level={level}: not one of error, warn, info, debug and trace");
+        return reject(StatusCode::BAD_REQUEST, &reason);
     };
-    match console.state().log(&node, least, after.unwrap_or(0)) {
+    match console.state().log(&node, min_level, after.unwrap_or(0)) {
         Some(lines) => json_response(&lines),
         None => reject(StatusCode::NOT_FOUND, &format!("there is no {node}")),
     }
@@ -208,7 +208,7 @@ struct FaultRequest {
     fault: Injection,
 }
 
-/// `POST /break`: injects a fault into a node, or heals it.
+/// `POST /faults`: injects a fault into a node, or heals it.
 async fn inject_fault(State(console): State<Console>, Json(body): Json<FaultRequest>) -> Response {
     let FaultRequest { node: key, fault } = body;
     let of_node = |node: &Node| (node.address.clone(), node.faults_on);
@@ -223,14 +223,14 @@ async fn inject_fault(State(console): State<Console>, Json(body): Json<FaultRequ
             .map_err(|reason| format!("{key}: {reason}")),
         false => Err(format!("fault injection is off for {key}; start it with ENSEMBLE_FAULTS=on")),
     };
-    let answer = result.as_ref().err().map_or(Value::Null, |reason| json!({ "error": reason }));
+    let response = result.as_ref().err().map_or(Value::Null, |reason| json!({ "error": reason }));
     let text = format!("{} {key}", fault.name());
     let mut state = console.state();
     if result.is_ok() {
         state.set_faults(now(), &key, |faults| faults.apply(&fault, now()));
     }
     let (at, ok) = (now(), result.is_ok());
-    state.add_action(Action { at, system: "console", text, ok, answer, trace_id: None });
+    state.add_action(Action { at, system: "console", text, ok, response, trace_id: None });
     drop(state);
     match result {
         Ok(()) => json_response(&json!({ "ok": true })),
@@ -248,8 +248,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
         let kind = request.headers().get(header::CONTENT_TYPE).cloned();
         let body = Bytes::from_request(request, state).await.map_err(|it| it.into_response())?;
         if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json")) {
-            let wrong = "use content-type: application/json";
-            return Err(reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, wrong));
+            let reason = "use content-type: application/json";
+            return Err(reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
         }
         let malformed =
             |error| reject(StatusCode::BAD_REQUEST, &format!("malformed request: {error}"));

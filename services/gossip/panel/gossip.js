@@ -3,7 +3,7 @@
 
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights, edge } from "/page/flights.js";
-import { cut, some, span } from "/page/format.js";
+import { truncate, some, span } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { byName, list, number, record, text } from "/page/values.js";
@@ -121,7 +121,7 @@ export class Drawing {
         element(
           "li",
           element("b", text(record(each.version).author)),
-          ` ${cut(text(each.text), 80)}`,
+          ` ${truncate(text(each.text), 80)}`,
         ),
       ),
     );

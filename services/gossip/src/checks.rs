@@ -100,8 +100,8 @@ impl Checks for GossipChecks {
         let agree = members.is_empty() && rumors.is_empty();
         if !pairs.is_empty() && (agree || time.steady - self.changed >= QUIET_MS) {
             self.is_checked = true;
-            self.same_members.judge(time.at, members);
-            self.same_rumors.judge(time.at, rumors);
+            self.same_members.check(time.at, members);
+            self.same_rumors.check(time.at, rumors);
         }
     }
 
@@ -117,20 +117,23 @@ impl Checks for GossipChecks {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use testing::checks::{Actor, Stage};
+    use testing::checks::{CheckHarness, ObservedNode};
 
     use super::*;
 
     #[test]
     fn members_that_still_differ_after_ten_seconds_are_named() {
-        let mut stage = Stage::new(GossipChecks::default());
+        let mut stage = CheckHarness::new(GossipChecks::default());
         let members = json!({ "1": { "state": "Alive" }, "2": { "state": "Suspect" } });
         for (key, checksum) in [("gossip/1", "a"), ("gossip/2", "b")] {
-            stage.see(&Actor::new(key, json!({ "members": members, "checksum": checksum })));
+            stage.observe(&ObservedNode::new(
+                key,
+                json!({ "members": members, "checksum": checksum }),
+            ));
         }
-        stage.pass(9_000);
+        stage.advance(9_000);
         stage.assert_inconclusive("gossip/same-rumors");
-        stage.pass(2_000);
+        stage.advance(2_000);
         stage.assert_failed("gossip/same-rumors", &["1 and 2 differ"]);
         stage.assert_passed("gossip/same-members");
     }

@@ -3,7 +3,7 @@
 use chassis::client::AnyNode;
 use chassis::client::channel::reason;
 use clap::{Parser, Subcommand};
-use command::bytes::shown;
+use command::bytes::escape;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
 use serde_json::{Value, json};
 
@@ -112,15 +112,15 @@ impl Run for Gossip {
         match self.action {
             Action::Send { text } => {
                 let spread = client.publish(None, &text.join(" ")).await?;
-                session.answer(describe(&spread), spread_json(&spread)).await;
+                session.respond(describe(&spread), spread_json(&spread)).await;
             }
             Action::Set { key, text } => {
                 let spread = client.publish(Some(&key), &text).await?;
-                session.answer(describe(&spread), spread_json(&spread)).await;
+                session.respond(describe(&spread), spread_json(&spread)).await;
             }
             Action::Delete { key } => {
                 let spread = client.delete(&key).await?.ok_or_else(|| missing(&key))?;
-                session.answer(describe(&spread), spread_json(&spread)).await;
+                session.respond(describe(&spread), spread_json(&spread)).await;
             }
             Action::Watch { prefix } => watch(&client, prefix.as_deref(), session).await?,
             Action::Members => {
@@ -137,24 +137,27 @@ impl Run for Gossip {
                     table.row([id.into(), address.into(), Cell::painted(state, colour)]);
                     all.push(json!({ "id": id, "address": address, "state": state }));
                 }
-                session.answer(table, all).await;
+                session.respond(table, all).await;
             }
             Action::Get { key } => {
                 let Some(entry) = client.get(&key).await? else {
                     session.data(Value::Null).await;
                     return Err(missing(&key));
                 };
-                session.value(&*entry.text, shown(entry.text.as_bytes()), rumor_json(&entry)).await;
+                session
+                    .value(&*entry.text, escape(entry.text.as_bytes()), rumor_json(&entry))
+                    .await;
             }
             Action::List { prefix } => {
                 let entries = client.list(&prefix).await?;
                 let mut table = Table::new(["KEY", "VALUE", "SET BY"]);
                 for entry in &entries {
-                    let (key, text) = (shown(entry.key().as_bytes()), shown(entry.text.as_bytes()));
+                    let (key, text) =
+                        (escape(entry.key().as_bytes()), escape(entry.text.as_bytes()));
                     table.row([key.into(), text.into(), entry.author.into()]);
                 }
                 let all = entries.iter().map(rumor_json).collect::<Vec<_>>();
-                session.answer(table, all).await;
+                session.respond(table, all).await;
             }
             Action::Check(check) => check.run(session, &PANEL).await?,
         }
@@ -186,8 +189,8 @@ async fn watch(client: &Client, prefix: Option<&str>, session: &Session) -> Resu
                 Some(key) => format!("{key} = {}", rumor.text),
                 None => rumor.text.clone(),
             };
-            let text = shown(text.as_bytes());
-            session.answer(format!("{author} {text}"), rumor_json(&rumor)).await;
+            let text = escape(text.as_bytes());
+            session.respond(format!("{author} {text}"), rumor_json(&rumor)).await;
         }
     }
 }

@@ -143,7 +143,7 @@ impl Service {
         key: &str,
         request: impl FnOnce(RequestId) -> Request,
     ) -> Result<pb::PublishResponse, Status> {
-        match self.0.pending.ask(request).await {
+        match self.0.pending.call(request).await {
             Some(Outcome::Published(spread)) => Ok(pb::PublishResponse {
                 version: format!("{:?}", spread.version),
                 members: spread.members as u32,
@@ -159,7 +159,7 @@ impl Service {
     }
 
     async fn read(&self, prefix: &str) -> Result<Vec<Rumor>, Status> {
-        match self.0.pending.ask(|request_id| Request::Read(request_id, prefix.into())).await {
+        match self.0.pending.call(|request_id| Request::Read(request_id, prefix.into())).await {
             Some(Outcome::Read(found)) => Ok(found),
             Some(Outcome::Published(_) | Outcome::Rejected(_)) | None => Err(stopping()),
         }
@@ -172,18 +172,18 @@ impl EffectHandler<Gossip> for Service {
             Notification::Address(node, address) => {
                 self.0.peers.add(peer(node, &address));
             }
-            Notification::Up(node) => self.0.events.tell(&format!("node {} is up", node.0)),
-            Notification::Down(node) => self.0.events.tell(&format!("node {} is down", node.0)),
+            Notification::Up(node) => self.0.events.publish(&format!("node {} is up", node.0)),
+            Notification::Down(node) => self.0.events.publish(&format!("node {} is down", node.0)),
             // This fails if there are no watchers.
             Notification::Learned(rumor) => drop(self.0.learned.send(rumor)),
             Notification::Published(request_id, spread) => {
-                self.0.pending.settle(request_id, Outcome::Published(spread));
+                self.0.pending.complete(request_id, Outcome::Published(spread));
             }
             Notification::Rejected(request_id, rejection) => {
-                self.0.pending.settle(request_id, Outcome::Rejected(rejection))
+                self.0.pending.complete(request_id, Outcome::Rejected(rejection))
             }
             Notification::Read(request_id, found) => {
-                self.0.pending.settle(request_id, Outcome::Read(found))
+                self.0.pending.complete(request_id, Outcome::Read(found))
             }
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chassis::client::AnyNode;
 use fault_test::{
-    Call, CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Violation, Workload,
+    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Operation, Violation, Workload,
 };
 use rand::Rng as _;
 use serde_json::{Value, json};
@@ -28,20 +28,20 @@ pub static WORKLOAD: Workload = Workload {
             from all members.",
     client: |client| Box::pin(set(client)),
     finish: Some(|client| Box::pin(get_all(client))),
-    judge: |history| {
+    check: |history| {
         vec![
             check_no_lost_writes(history),
             check_convergence(history),
             check_last_writer_wins(history),
         ]
     },
-    faults: NemesisConfig {
+    nemesis: NemesisConfig {
         role: "gossip-node",
         kinds: FaultKind::ALL,
-        at_once: |nodes| nodes / 3,
+        max_faulty: |nodes| nodes / 3,
         is_target: |_| false,
         // Everything is in memory: a restarted member has to receive it again.
-        repair: Duration::from_secs(1),
+        recovery_time: Duration::from_secs(1),
     },
     bugs: bugs::BUGS,
 };
@@ -59,7 +59,7 @@ async fn set(mut client: Client) -> Result<(), Failure> {
         let call = client.begin("set", json!({ "key": key, "value": value }));
         match member.publish(Some(&format!("{}/{key}", client.run())), &value).await {
             Ok(client::Spread { version, reached, .. }) => {
-                call.answered(json!({ "version": version, "members": reached }));
+                call.succeeded(json!({ "version": version, "members": reached }));
             }
             Err(error) => call.unknown(error),
         }
@@ -90,7 +90,7 @@ async fn get_all(client: Client) -> Result<(), Failure> {
             let entry =
                 entries.iter().find(|entry| entry.key().strip_prefix(&prefix) == Some(&*key));
             let entry = entry.map(|it| json!({ "value": it.text, "version": it.version }));
-            client.begin("get", json!({ "node": node.service, "key": key })).answered(entry);
+            client.begin("get", json!({ "node": node.service, "key": key })).succeeded(entry);
         }
     }
     Ok(())
@@ -104,13 +104,13 @@ fn version(response: &Value) -> Version {
     Some((time.parse().ok()?, node.parse().ok()?))
 }
 
-fn text<'a>(call: &'a Call, name: &str) -> &'a str {
+fn text<'a>(call: &'a Operation, name: &str) -> &'a str {
     call.input[name].as_str().unwrap_or_default()
 }
 
 /// The number of members in the final reads.
 fn count_members(history: &History) -> u64 {
-    history.answered("get").map(|(_, call, _)| text(call, "node")).collect::<BTreeSet<_>>().len()
+    history.succeeded("get").map(|(_, call, _)| text(call, "node")).collect::<BTreeSet<_>>().len()
         as u64
 }
 
@@ -119,21 +119,21 @@ fn count_members(history: &History) -> u64 {
 fn check_no_lost_writes(history: &History) -> CheckResult {
     let members = count_members(history);
     let mut confirmed = BTreeMap::<_, (Version, usize)>::new();
-    for (index, call, response) in history.answered("set") {
+    for (index, call, response) in history.succeeded("set") {
         if response["members"].as_u64() > Some(2 * members / 3) {
             let latest = confirmed.entry(text(call, "key")).or_default();
             *latest = (version(response), index).max(*latest);
         }
     }
     let (mut checked, mut violation) = (0, None);
-    for (index, call, response) in history.answered("get") {
+    for (index, call, response) in history.succeeded("get") {
         let Some((latest, set)) = confirmed.get(text(call, "key")) else { continue };
         checked += 1;
         if version(response) < *latest && violation.is_none() {
             let (node, key) = (text(call, "node"), text(call, "key"));
-            let value = text(&history.calls[*set], "value");
+            let value = text(&history.operations[*set], "value");
             let reason = format!("{node} has lost the write {key}={value}");
-            violation = Some(Violation { reason, calls: vec![*set, index] });
+            violation = Some(Violation { reason, operations: vec![*set, index] });
         }
     }
     let title = "A write that reached most members is never lost";
@@ -142,14 +142,14 @@ fn check_no_lost_writes(history: &History) -> CheckResult {
 
 fn check_convergence(history: &History) -> CheckResult {
     let (mut first, mut checked, mut violation) = (BTreeMap::new(), 0, None);
-    for (index, call, response) in history.answered("get") {
+    for (index, call, response) in history.succeeded("get") {
         checked += 1;
         let key = text(call, "key");
         let (other, known) = *first.entry(key).or_insert((index, response));
         if known != response && violation.is_none() {
-            let nodes = [text(&history.calls[other], "node"), text(call, "node")];
+            let nodes = [text(&history.operations[other], "node"), text(call, "node")];
             let reason = format!("{} and {} have different values of {key}", nodes[0], nodes[1]);
-            violation = Some(Violation { reason, calls: vec![other, index] });
+            violation = Some(Violation { reason, operations: vec![other, index] });
         }
     }
     let title = "All members converge to the same values";
@@ -161,9 +161,9 @@ fn check_last_writer_wins(history: &History) -> CheckResult {
     let members = count_members(history);
     // For each key the writes that every member has, and the latest of those that ended before the
     // current call.
-    let mut writes = BTreeMap::<_, (Vec<(usize, &Call, Version)>, (Version, usize))>::new();
+    let mut writes = BTreeMap::<_, (Vec<(usize, &Operation, Version)>, (Version, usize))>::new();
     let (mut checked, mut violation) = (0, None);
-    for (index, call, response) in history.answered("set") {
+    for (index, call, response) in history.succeeded("set") {
         let (recent, latest) = writes.entry(text(call, "key")).or_default();
         for (index, _, version) in
             recent.extract_if(.., |(_, earlier, _)| earlier.ended_us < call.began_us)
@@ -173,10 +173,10 @@ fn check_last_writer_wins(history: &History) -> CheckResult {
         checked += 1;
         let version = version(response);
         if version < latest.0 && violation.is_none() {
-            let [old, new] = [latest.1, index].map(|it| text(&history.calls[it], "value"));
+            let [old, new] = [latest.1, index].map(|it| text(&history.operations[it], "value"));
             let key = text(call, "key");
             let reason = format!("{key}={old} replaces {key}={new}, which was set later");
-            violation = Some(Violation { reason, calls: vec![latest.1, index] });
+            violation = Some(Violation { reason, operations: vec![latest.1, index] });
         }
         if 0 < members && response["members"].as_u64() >= Some(members) {
             recent.push((index, call, version));

@@ -60,7 +60,7 @@ async fn wait_for_members(addresses: &[String], state: MemberState, count: usize
 async fn node_with_a_duplicate_id_exits_and_names_the_first() {
     let addresses = [(); 3].map(|()| free_address());
     let _nodes = start_all(&addresses[..2]).await;
-    let log = start(2, &addresses[2], &addresses[0]).refused(DEADLINE).await;
+    let log = start(2, &addresses[2], &addresses[0]).expect_failure(DEADLINE).await;
     assert!(log.contains(&addresses[1]), "{log}");
     wait_for_members(&addresses[..2], MemberState::Alive, 2).await;
 }
@@ -104,7 +104,7 @@ async fn invalid_input_is_rejected_with_a_reason() {
         ("GOSSIP_K", "0", "GOSSIP_K=0: at least 1"),
     ] {
         let node = Process::start(env!("CARGO_BIN_EXE_gossip-node"), [(name, value)]);
-        let log = node.refused(DEADLINE).await;
+        let log = node.expect_failure(DEADLINE).await;
         assert!(log.contains(reason), "{log}");
     }
     let address = free_address();
@@ -161,7 +161,7 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
     assert_eq!(shell.fail("delete none", 3).await, "none: no such key");
     assert!(shell.fail("check --node 1", 2).await.starts_with("--node: "));
     prints("members", &format!("2     {}  alive", addresses[1])).await;
-    let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["holds"].as_bool();
+    let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();
     assert!(until(&nodes[0], passed).await);
 }
 

@@ -2,7 +2,7 @@
 // clock of its sender, and lines to the clocks at which the others received it.
 
 import { Keyed, element, field, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { cut } from "/page/format.js";
+import { truncate } from "/page/format.js";
 import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
@@ -186,7 +186,7 @@ function drawLine(row, message) {
   const content =
     message.members.length > 0
       ? `the members are ${message.members.join(", ")}`
-      : [element("b", cut(message.name, 20)), ` ${message.text}`];
+      : [element("b", truncate(message.name, 20)), ` ${message.text}`];
   const clock = element("span.soft.numbers", message.timestamp.clock);
   row.replaceChildren(clock, element("span", content));
 }

@@ -79,7 +79,7 @@ impl Checks for GroupChecks {
         let Some(view) = node.view.filter(|_| changes.view) else { return };
         let evidence = |reason: String| format!("{}: {reason}", node.key);
         if let Some(result) = self.check_order(view) {
-            self.order.judge(time.at, result.err().map(evidence));
+            self.order.check(time.at, result.err().map(evidence));
         }
         let members =
             view.get("members").and_then(|members| list(members, MAX_LIST_LENGTH, number));
@@ -90,7 +90,7 @@ impl Checks for GroupChecks {
             let is_minority = members <= nodes / 2;
             let reason =
                 is_minority.then(|| evidence(format!("{members} members of {nodes} nodes")));
-            self.majority.judge(time.at, reason);
+            self.majority.check(time.at, reason);
         }
     }
 
@@ -107,13 +107,13 @@ impl Checks for GroupChecks {
 mod tests {
     use command::checks::Checker;
     use serde_json::json;
-    use testing::checks::{Actor, BEGIN, Stage};
+    use testing::checks::{BEGIN, CheckHarness, ObservedNode};
 
     use super::*;
 
     /// The verdicts after two nodes have delivered batches with these clocks and texts.
     fn verdicts(members: &[u64], nodes: [&[(u64, &str)]; 2]) -> Vec<Option<bool>> {
-        let mut stage = Stage { checker: Checker::new(all()), at: BEGIN };
+        let mut stage = CheckHarness { checker: Checker::new(all()), at: BEGIN };
         for (key, batches) in ["multicast/1", "multicast/2"].into_iter().zip(nodes) {
             let batch = |(clock, text): &(u64, &str)| {
                 json!({
@@ -123,9 +123,9 @@ mod tests {
             let batches = batches.iter().map(batch).collect::<Vec<_>>();
             let view =
                 json!({ "phase": "member", "nodes": 3, "members": members, "batches": batches });
-            stage.see(&Actor::new(key, view));
+            stage.observe(&ObservedNode::new(key, view));
         }
-        stage.checker.all().iter().map(|guarantee| guarantee.holds).collect()
+        stage.checker.all().iter().map(|guarantee| guarantee.passed).collect()
     }
 
     #[test]

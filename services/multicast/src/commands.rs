@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use chassis::client::AnyNode;
 use clap::Parser;
-use command::bytes::shown;
+use command::bytes::escape;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
 use multicast_protocol::MAX_POST_BYTES;
 use serde_json::{Value, json};
@@ -84,7 +84,7 @@ impl Run for Multicast {
             Self::Chat { name, start } => chat(session, &client, &name, start).await,
             Self::Send { text, name } => {
                 client.author(&name).send(&[text.join(" ")]).await?;
-                session.answer("delivered", json!({ "delivered": true })).await;
+                session.respond("delivered", json!({ "delivered": true })).await;
                 Ok(())
             }
             Self::Watch { start, count } => {
@@ -157,16 +157,16 @@ async fn print(session: &Session, batch: &WatchResponse, limit: usize) -> usize 
     if !batch.members.is_empty() {
         let members = batch.members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let text = paint(Colour::BrightBlack, format!("the members are {members}"));
-        session.answer(text, json!({ "clock": clock, "members": batch.members })).await;
+        session.respond(text, json!({ "clock": clock, "members": batch.members })).await;
     }
     let mut count = 0;
     for post in &batch.posts {
         let colour = COLOURS[post.name.bytes().map(usize::from).sum::<usize>() % COLOURS.len()];
-        let name = paint(colour, shown(post.name.as_bytes()));
+        let name = paint(colour, escape(post.name.as_bytes()));
         for text in post.texts.iter().take(limit - count) {
-            let line = format!("{name}: {}", shown(text.as_bytes()));
+            let line = format!("{name}: {}", escape(text.as_bytes()));
             let json = json!({ "clock": clock, "node": node, "name": post.name, "text": text });
-            session.answer(line, json).await;
+            session.respond(line, json).await;
             count += 1;
         }
     }
@@ -198,6 +198,6 @@ async fn members(session: &Session) -> Result<(), Failure> {
             "node": node.id, "state": name, "view": view, "members": members, "clock": clock,
         }));
     }
-    session.answer(table, rows).await;
+    session.respond(table, rows).await;
     Ok(())
 }

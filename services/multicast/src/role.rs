@@ -193,7 +193,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
             reason = rejected.rejected() => Err(reason),
         }
     };
-    let named = move |name: &str| peers.named(name);
+    let named = move |name: &str| peers.find_node(name);
     chassis.serve_protocol(&me.name, services, inbox, named, |_| (), driver).await
 }
 

@@ -240,21 +240,22 @@ impl EffectHandler<Multicast> for Service {
                 if !batch.members.is_empty() {
                     let members = batch.members.iter().map(ToString::to_string);
                     let members = members.collect::<Vec<_>>().join(", ");
-                    events.tell(&format!("the members are {members}"));
+                    events.publish(&format!("the members are {members}"));
                 }
                 let timestamp = batch.timestamp;
                 history.lock().expect("not poisoned").push(batch);
                 last.send_replace(timestamp);
             }
             Notification::Skipped(timestamp) => {
-                events
-                    .tell("some messages are missing: this node was out of the view for too long");
+                events.publish(
+                    "some messages are missing: this node was out of the view for too long",
+                );
                 history.lock().expect("not poisoned").reset(timestamp);
             }
             Notification::Confirmed(post) => self.respond(post, true),
             Notification::Rejected(post) => self.respond(post, false),
             Notification::PhaseChanged(new) => {
-                events.tell(match new {
+                events.publish(match new {
                     Phase::Joining => "waits for a view that includes it",
                     Phase::Member => "is a member",
                     Phase::NoQuorum => "cannot reach a majority of the nodes, and has stopped",
@@ -262,7 +263,7 @@ impl EffectHandler<Multicast> for Service {
                 phase.send_replace(new);
                 self.0.is_ready.send_replace(new == Phase::Member);
             }
-            Notification::Replaced => events.tell(
+            Notification::Replaced => events.publish(
                 "another process has run as this node, so this one joins again: give each its own \
                  MULTICAST_ID",
             ),

@@ -28,17 +28,17 @@ pub static WORKLOAD: Workload = Workload {
     about: "Clients send texts through all nodes. In the end, the texts of each node are read.",
     client: |client| Box::pin(send(client)),
     finish: Some(|client| Box::pin(read(client))),
-    judge: |history| {
+    check: |history| {
         vec![check_total_order(history), check_agreement(history), check_fifo_order(history)]
     },
-    faults: NemesisConfig {
+    nemesis: NemesisConfig {
         role: "multicast-node",
         kinds: FaultKind::ALL,
         // A majority keeps running.
-        at_once: |nodes| nodes.saturating_sub(1) / 2,
+        max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_target: |_| false,
         // Everything is in memory: a restarted node counts again when it has joined.
-        repair: Duration::from_secs(2),
+        recovery_time: Duration::from_secs(2),
     },
     bugs: bugs::BUGS,
 };
@@ -54,7 +54,7 @@ async fn send(mut client: Client) -> Result<(), Failure> {
         let text = format!("{}.{serial}", client.number);
         let call = client.begin("send", json!({ "text": text }));
         match author.send(&[format!("{}/{text}", client.run())]).await {
-            Ok(()) => call.answered(json!("delivered")),
+            Ok(()) => call.succeeded(json!("delivered")),
             Err(error) => call.unknown(error),
         }
     }
@@ -81,7 +81,7 @@ async fn read(client: Client) -> Result<(), Failure> {
             texts.extend(new.filter_map(|text| Some(text.strip_prefix(&prefix)?.to_owned())));
         }
         for text in texts {
-            client.begin("read", json!({ "node": node.service })).answered(text);
+            client.begin("read", json!({ "node": node.service })).succeeded(text);
         }
     }
     Ok(())
@@ -90,7 +90,7 @@ async fn read(client: Client) -> Result<(), Failure> {
 /// Returns the texts of each node, with the indexes of their calls in the history.
 fn sequences(history: &History) -> BTreeMap<&str, Vec<(&str, usize)>> {
     let mut sequences = BTreeMap::<_, Vec<_>>::new();
-    for (index, call, text) in history.answered("read") {
+    for (index, call, text) in history.succeeded("read") {
         let node = call.input["node"].as_str().unwrap_or_default();
         sequences.entry(node).or_default().push((text.as_str().unwrap_or_default(), index));
     }
@@ -114,7 +114,7 @@ fn check_total_order(history: &History) -> CheckResult {
             pairs.find(|((one, _), (two, _))| one != two)
         {
             let reason = format!("{node} has {text} where {other} has {expected}");
-            violation = Some(Violation { reason, calls: vec![*index, *other_index] });
+            violation = Some(Violation { reason, operations: vec![*index, *other_index] });
         }
     }
     let title = "All nodes deliver the same texts in the same order";
@@ -130,14 +130,14 @@ fn check_agreement(history: &History) -> CheckResult {
     let first = first
         .and_then(|(text, _)| history.of("send").find(|(_, call)| call.input["text"] == *text));
     let since = first.map_or(0, |(_, call)| call.ended_us);
-    let sent = history.answered("send").filter(|(_, call, _)| since <= call.began_us);
+    let sent = history.succeeded("send").filter(|(_, call, _)| since <= call.began_us);
     let (mut checked, mut violation) = (0, None);
     for (index, call, _) in sent.filter(|_| !texts.is_empty()) {
         checked += 1;
         let text = call.input["text"].as_str().unwrap_or_default();
         if !texts.contains(text) && violation.is_none() {
             let reason = format!("{text} was delivered, and then lost");
-            violation = Some(Violation { reason, calls: vec![index] });
+            violation = Some(Violation { reason, operations: vec![index] });
         }
     }
     let title = "A text that one node has delivered is delivered by all";
@@ -154,7 +154,7 @@ fn check_fifo_order(history: &History) -> CheckResult {
         let before = latest.insert(author, (serial, *index));
         if let Some((_, other)) = before.filter(|(before, _)| serial <= *before) {
             let reason = format!("{text} is delivered out of order or twice");
-            violation = Some(Violation { reason, calls: vec![other, *index] });
+            violation = Some(Violation { reason, operations: vec![other, *index] });
         }
     }
     let title = "The texts of each client keep their order, and none is delivered twice";

@@ -58,7 +58,7 @@ async fn duplicate_and_unlisted_nodes_are_rejected_with_the_reason() {
     let group = Group::start().await;
     let mut addresses = group.addresses.clone();
     addresses[0] = free_address();
-    let duplicate = start_node(0, &addresses, &[]).refused(DEADLINE).await;
+    let duplicate = start_node(0, &addresses, &[]).expect_failure(DEADLINE).await;
     assert!(
         duplicate.contains(&format!("1 at {} says that it is node 1", addresses[0])),
         "{duplicate}"
@@ -106,7 +106,7 @@ async fn minority_stops_and_reports_the_reason() {
 async fn commands_chat_and_check() {
     let group = Group::start().await;
     let shell = Shell::new(&multicast::COMMANDS, &group.addresses);
-    shell.type_in("one\n\ntwo");
+    shell.set_input("one\n\ntwo");
     let chat = shell.succeed("chat ann").await;
     assert!(chat.text.ends_with("ann: one\nann: two\n"), "{chat:?}");
     shell.succeed("send --name bob three words here").await;
@@ -115,12 +115,12 @@ async fn commands_chat_and_check() {
     assert_eq!(watched.json.last().expect("a message")["name"], "bob");
     let members = shell.succeed("members").await;
     assert_eq!(members.json[0][2]["state"], "member", "{members:?}");
-    let holds = async || shell.succeed("check --during 0.3").await.json[0][0]["holds"].as_bool();
+    let holds = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();
     assert!(until(&group.nodes[0], holds).await);
     group.client(0).author("\x1b[2J").send(&["a\nbob: b".to_owned()]).await.expect("delivered");
     let forged = shell.succeed("watch --count 4").await.text;
     assert!(forged.ends_with("\\x1b[2J: a\\nbob: b\n"), "{forged}");
-    shell.type_in(&"x".repeat(40_000));
+    shell.set_input(&"x".repeat(40_000));
     let endless = shell.fail("chat ann", 1).await;
     assert!(endless.contains("a line of the input is longer than"), "{endless}");
     let error = group.client(0).author("ann").send(&["x".repeat(40_000)]).await;
@@ -143,6 +143,6 @@ async fn node_generates_words() {
 #[tokio::test]
 async fn list_and_file_of_nodes_exclude_each_other() {
     let node = start_node(0, &[free_address()], &[("MULTICAST_PEERS", "peers.json")]);
-    let log = node.refused(DEADLINE).await;
+    let log = node.expect_failure(DEADLINE).await;
     assert!(log.contains("MULTICAST_NODES and MULTICAST_PEERS both"), "{log}");
 }

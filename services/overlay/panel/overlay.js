@@ -3,11 +3,11 @@
 
 import { fetchJson } from "/page/http.js";
 import { Keyed, badge, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { count, cut, words } from "/page/format.js";
+import { count, truncate, words } from "/page/format.js";
 import { Flights } from "/page/flights.js";
 import { graph } from "./graph.js";
 import { extent, path, tree } from "/page/spans.js";
-import { marks, nodesOf, roleOf, severed } from "/page/state.js";
+import { activeFaults, nodesOf, roleOf, isPartitioned } from "/page/state.js";
 import { clamp, list, number, record, text } from "/page/values.js";
 import { enter, leave, walk } from "/page/glyph.js";
 
@@ -53,8 +53,8 @@ export class Drawing {
       active: bar("active"),
       rect: svg("rect.card-body", { rx: 10 }),
       team: svg("rect.card-team", { rx: 2 }),
-      fault: svg("text.token-fault"),
-      mark: svg("g.token-mark", svg("circle", { r: 10 })),
+      fault: svg("text.glyph-fault"),
+      mark: svg("g.glyph-mark", svg("circle", { r: 10 })),
       title: svg("title"),
     };
     const group = svg(
@@ -69,7 +69,7 @@ export class Drawing {
       parts.mark,
     );
     const shape = svg(
-      "g.card.token",
+      "g.card.glyph",
       { role: "button", tabindex: -1, "data-node": node.key },
       parts.title,
       group,
@@ -86,7 +86,7 @@ export class Drawing {
   draw(shapes, node) {
     const position = this.layout.positions.get(node.key);
     const { width, height } = this.layout.card;
-    const broken = marks(node, this.app.now);
+    const broken = activeFaults(node, this.app.now);
     const marked = broken.map(([, description]) => description).join("; ");
     const chosen = this.app.chosen === node.key;
     if (
@@ -108,10 +108,10 @@ export class Drawing {
     set(shapes.team, { x: left + size * 0.7, y: top + size * 0.8, width: 4, height: size * 2 });
     set(shapes.name, { x: left + size * 1.4, y: top + size * 1.75 });
     set(shapes.role, { x: left + size * 1.4, y: top + size * 2.85 });
-    setText(shapes.name, cut(node.name, tight ? 5 : 9));
+    setText(shapes.name, truncate(node.name, tight ? 5 : 9));
     setText(
       shapes.role,
-      cut(
+      truncate(
         tight ? words(roleOf(node)) : `${words(roleOf(node))} · ${text(view.team, "no team")}`,
         tight ? 12 : Math.floor(width / (size * 0.5)),
       ),
@@ -124,7 +124,7 @@ export class Drawing {
     set(shapes.fault, { x: 0, y: -top + size * 1.1, "text-anchor": "middle" });
     setText(
       shapes.fault,
-      broken.length > 1 ? `${broken.length} faults` : cut(broken[0]?.[1] ?? "", 26),
+      broken.length > 1 ? `${broken.length} faults` : truncate(broken[0]?.[1] ?? "", 26),
     );
     set(shapes.mark, {
       transform: `translate(${-left - size * 0.5} ${top + size * 0.5}) scale(${size / 15})`,
@@ -141,7 +141,7 @@ export class Drawing {
       "data-health": node.health,
       "data-team": text(view.team),
       "data-chosen": chosen,
-      "data-broken": broken.length > 0,
+      "data-faulty": broken.length > 0,
       "aria-label": `${label}${marked ? `, ${marked}` : ""}`,
     });
     setText(
@@ -165,8 +165,8 @@ export class Drawing {
       seesDown(other, one) ||
       one.health === "unreachable" ||
       other.health === "unreachable";
-    const broken = severed(one, other);
-    set(shapes.node, { "data-dead": dead && !broken, "data-cut": broken });
+    const broken = isPartitioned(one, other);
+    set(shapes.node, { "data-dead": dead && !broken, "data-partitioned": broken });
     set(shapes.mark, {
       transform: `translate(${(a.x + b.x) / 2} ${(a.y + b.y) / 2}) scale(${unit() / 15})`,
     });
@@ -220,7 +220,7 @@ export class Drawing {
       for (const action of jumped ? [] : state.actions) {
         if (known.has(action) || action.system !== "overlay") continue;
         if (action.traceId) this.seen.add(action.traceId);
-        this.fly(hops(action.answer));
+        this.fly(hops(action.response));
       }
     }
     // The first list has only old traces, which are not animated.
@@ -286,7 +286,7 @@ export class Drawing {
       this.flights.launch({
         from: at,
         to: start,
-        kind: "answer",
+        kind: "response",
         radius: 5,
         after: (2 * deepest + 2 - depth) * HOP_MS,
         lasts: HOP_MS,
@@ -360,7 +360,7 @@ function legend() {
     element("li", element("i.swatch", { "data-team": "green" }), "team green"),
     element("li", element("i.swatch", { "data-team": "pink" }), "team pink"),
     element("li", element("i.swatch", { "data-flight": "request" }), "request"),
-    element("li", element("i.swatch", { "data-flight": "answer" }), "response"),
+    element("li", element("i.swatch", { "data-flight": "response" }), "response"),
     element("li", element("i.swatch.dashed"), "no heartbeats"),
   );
 }

@@ -75,7 +75,7 @@ impl Checks for OverlayChecks {
         }
     }
 
-    fn answered(&mut self, time: Time, response: &Value) {
+    fn on_response(&mut self, time: Time, response: &Value) {
         // A request for one team does not reach the other.
         let is_for_all = response.get("team").is_none_or(|team| team == "both");
         let Ok(response) = Response::deserialize(response) else { return };
@@ -88,7 +88,7 @@ impl Checks for OverlayChecks {
         };
         let violation =
             violation.map(|violation| format!("response at {}: {violation}", clock(time.at)));
-        self.no_silent_omission.judge(time.at, violation);
+        self.no_silent_omission.check(time.at, violation);
     }
 }
 
@@ -178,7 +178,7 @@ fn gap(response: &Response) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use testing::checks::{Actor, Stage};
+    use testing::checks::{CheckHarness, ObservedNode};
 
     use super::*;
 
@@ -192,17 +192,17 @@ mod tests {
         ("F", "worker", "pink", &["E"]),
     ];
 
-    fn actor(index: usize, active: u64) -> Actor {
+    fn actor(index: usize, active: u64) -> ObservedNode {
         let (name, role, team, neighbours) = SIX[index];
         let neighbours = neighbours.iter().map(|name| json!([name, true])).collect::<Value>();
         let view = json!({ "id": name, "role": role, "team": team, "neighbours": neighbours,
             "active": active, "active_limit": 100, "queued": 0, "queue_limit": 200 });
-        Actor::new(&format!("overlay/{name}"), view)
+        ObservedNode::new(&format!("overlay/{name}"), view)
     }
 
-    fn stage() -> Stage {
-        let mut stage = Stage::new(OverlayChecks::default());
-        (0..SIX.len()).for_each(|index| stage.see(&actor(index, 0)));
+    fn stage() -> CheckHarness {
+        let mut stage = CheckHarness::new(OverlayChecks::default());
+        (0..SIX.len()).for_each(|index| stage.observe(&actor(index, 0)));
         stage
     }
 
@@ -219,9 +219,9 @@ mod tests {
     }
 
     #[track_caller]
-    fn checked(response: &Value) -> Stage {
+    fn checked(response: &Value) -> CheckHarness {
         let mut stage = stage();
-        stage.checker.answered(stage.at, response);
+        stage.checker.on_response(stage.at, response);
         stage
     }
 
@@ -261,23 +261,23 @@ mod tests {
     fn process_is_expected_once_its_configuration_is_stable() {
         let mut stage = stage();
         stage.checker.forget(stage.at, "overlay/D");
-        stage.checker.answered(stage.at, &response("ABCEF", ""));
+        stage.checker.on_response(stage.at, &response("ABCEF", ""));
         stage.assert_passed(NO_SILENT_OMISSION);
         let mut late = actor(3, 0);
         late.started = Some(stage.at);
-        stage.see(&late);
-        stage.checker.answered(stage.at + 9_000, &response("ABCEF", ""));
+        stage.observe(&late);
+        stage.checker.on_response(stage.at + 9_000, &response("ABCEF", ""));
         stage.assert_passed(NO_SILENT_OMISSION);
-        stage.checker.answered(stage.at + 10_000, &response("ABCEF", ""));
+        stage.checker.on_response(stage.at + 10_000, &response("ABCEF", ""));
         stage.assert_failed(NO_SILENT_OMISSION, &["D did not take part"]);
     }
 
     #[test]
     fn exceeded_limit_is_detected() {
         let mut stage = stage();
-        stage.see(&actor(0, 100));
+        stage.observe(&actor(0, 100));
         stage.assert_passed("overlay/limits");
-        stage.see(&actor(0, 101));
+        stage.observe(&actor(0, 101));
         stage.assert_failed("overlay/limits", &["overlay/A: 101 active of 100"]);
     }
 }

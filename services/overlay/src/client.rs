@@ -6,7 +6,7 @@ mod compat;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::client::channel::{Channel, Connector, Loss, loss, reason};
+use chassis::client::channel::{Channel, Connector, TransportError, reason, transport_error};
 use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
@@ -134,7 +134,10 @@ impl std::error::Error for Error {}
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         let (code, message) = (status.code(), status.message());
-        if matches!(loss(&status), Some(Loss::Unsent | Loss::Broken)) {
+        if matches!(
+            transport_error(&status),
+            Some(TransportError::NotSent | TransportError::Broken)
+        ) {
             Self::Failed(reason(&status))
         } else if code == Code::Unimplemented {
             Self::Unsupported(reason(&status))

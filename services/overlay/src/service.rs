@@ -112,7 +112,8 @@ impl Service {
         task.timeout = task.timeout.min(wire::MAX_TIMEOUT);
         let span = Span::current();
         task.trace = span.trace();
-        let pending = self.calls.pending.ask(|request_id| Request::Forward(request_id, task, hops));
+        let pending =
+            self.calls.pending.call(|request_id| Request::Forward(request_id, task, hops));
         let outcome = pending.await.unwrap_or_else(|| Err(stopping()));
         match &outcome {
             Ok(report) => self.record_missing(&span, &report.missing),
@@ -139,7 +140,7 @@ impl Service {
             let describe =
                 |missing: &Missing| format!("{} {:?}", self.name(missing.process), missing.reason);
             let descriptions: Vec<_> = missing.iter().map(describe).collect();
-            span.note(names::MISSING, descriptions.join(", "));
+            span.set_attribute(names::MISSING, descriptions.join(", "));
         }
     }
 
@@ -181,10 +182,10 @@ impl Service {
     /// Starts a span for a request from a neighbour, as a child of the neighbour's span.
     fn begin_span(&self, from: NodeId, message: &mut Message) {
         let Message::Request { request_id, task, .. } = message else { return };
-        let span = self.telemetry.span_under("overlay request", SpanKind::Server, task.trace);
+        let span = self.telemetry.child_span("overlay request", SpanKind::Server, task.trace);
         if !span.is_none() {
             task.trace = span.trace();
-            self.calls.spans.hold((from, *request_id), span);
+            self.calls.spans.insert((from, *request_id), span);
         }
     }
 
@@ -237,30 +238,30 @@ impl EffectHandler<Overlay> for Service {
     fn notify(&mut self, notification: Notification) {
         match notification {
             Notification::Completed(request_id, report) => {
-                self.calls.pending.settle(request_id, Ok(report))
+                self.calls.pending.complete(request_id, Ok(report))
             }
             Notification::Rejected(request_id, after) => {
                 let message = format!("too many requests are waiting; retry in {after:?}");
-                self.calls.pending.settle(request_id, Err(exhausted(message, after)));
+                self.calls.pending.complete(request_id, Err(exhausted(message, after)));
             }
             Notification::Expired(request_id) => {
                 let status =
                     Status::deadline_exceeded("the deadline passed before any work was done");
-                self.calls.pending.settle(request_id, Err(status));
+                self.calls.pending.complete(request_id, Err(status));
             }
             Notification::Work(request_id, operation, part) => {
                 self.work(request_id, operation, part)
             }
             Notification::Event(Event::Down(id)) => {
-                self.events.tell(&format!("lost the connection to {}", self.name(id)))
+                self.events.publish(&format!("lost the connection to {}", self.name(id)))
             }
             Notification::Event(Event::Up(id)) => {
-                self.events.tell(&format!("connected to {}", self.name(id)));
+                self.events.publish(&format!("connected to {}", self.name(id)));
             }
             Notification::Event(Event::Left(id)) => {
-                self.events.tell(&format!("{} is leaving", self.name(id)));
+                self.events.publish(&format!("{} is leaving", self.name(id)));
             }
-            Notification::Event(Event::Full) => self.events.tell("the queue is full"),
+            Notification::Event(Event::Full) => self.events.publish("the queue is full"),
         }
     }
 

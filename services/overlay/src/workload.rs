@@ -33,13 +33,13 @@ pub static WORKLOAD: Workload = Workload {
             both.",
     client: |client| Box::pin(forward(client)),
     finish: None,
-    judge: |history| vec![check_missing_reported(history), check_results(history)],
-    faults: NemesisConfig {
+    check: |history| vec![check_missing_reported(history), check_results(history)],
+    nemesis: NemesisConfig {
         role: "overlay",
         kinds: FaultKind::ALL,
-        at_once: |nodes| nodes / 2,
+        max_faulty: |nodes| nodes / 2,
         is_target: |_| false,
-        repair: Duration::ZERO,
+        recovery_time: Duration::ZERO,
     },
     bugs: bugs::BUGS,
 };
@@ -71,7 +71,7 @@ async fn forward(mut client: Client) -> Result<(), Failure> {
                 let visits: Vec<_> = response.visits.iter().map(|visit| &visit.process).collect();
                 let missing: Vec<_> = response.missing.iter().map(|it| &it.process).collect();
                 let detours: Vec<_> = response.detours.iter().map(|it| &it.through).collect();
-                call.answered(json!({
+                call.succeeded(json!({
                     "result": response.result, "complete": response.complete, "visits": visits,
                     "missing": missing, "detours": detours,
                 }));

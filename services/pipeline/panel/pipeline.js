@@ -3,7 +3,7 @@
 
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights, edge } from "/page/flights.js";
-import { count, cut } from "/page/format.js";
+import { count, truncate } from "/page/format.js";
 import { Links } from "/page/links.js";
 import { links, nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
@@ -66,10 +66,10 @@ export class Drawing {
     this.keyed.show(nodes.map((each) => [each.key, each]));
     enter(this.keyed.elements.values());
     const registry = record(nodes.find((each) => roleOf(each) === "registry")?.view);
-    setText(this.epoch, `epoch ${cut(text(registry.epoch, "?"), 9)}`);
+    setText(this.epoch, `epoch ${truncate(text(registry.epoch, "?"), 9)}`);
     setText(
       this.active,
-      text(registry.active) ? `${cut(text(registry.active), 16)} is active` : "",
+      text(registry.active) ? `${truncate(text(registry.active), 16)} is active` : "",
     );
     if (jumped) {
       this.flights.clear();
@@ -119,8 +119,8 @@ export class Drawing {
     const [value, square] = [text(result.number), text(result.square)];
     setText(
       this.last,
-      `Result ${count(index)}: ${cut(value, 20)}² = ${cut(square, 40)}, computed by ` +
-        `${cut(text(result.worker), 20)}, reported by ${cut(text(result.master), 20)}`,
+      `Result ${count(index)}: ${truncate(value, 20)}² = ${truncate(square, 40)}, computed by ` +
+        `${truncate(text(result.worker), 20)}, reported by ${truncate(text(result.master), 20)}`,
     );
     // A result from before the page was opened is not animated.
     if (before === undefined) return;
@@ -131,8 +131,8 @@ export class Drawing {
     const registry = find((each) => roleOf(each) === "registry");
     this.fly(0, source, at, "request", value);
     this.fly(1, at, worker, "request", value);
-    this.fly(2, worker, at, "answer", square);
-    this.fly(3, at, registry, "answer", square);
+    this.fly(2, worker, at, "response", square);
+    this.fly(3, at, registry, "response", square);
   }
 
   fly(step, a, b, kind, label) {
@@ -140,7 +140,7 @@ export class Drawing {
     const radius = this.size * 1.8;
     const [from, to] = [edge(a, b, radius), edge(b, a, radius)];
     const after = step * STEP_MS;
-    this.flights.launch({ from, to, kind, label: cut(label, 9), after, lasts: STEP_MS });
+    this.flights.launch({ from, to, kind, label: truncate(label, 9), after, lasts: STEP_MS });
   }
 
   close() {
@@ -168,6 +168,6 @@ function legend() {
     "ul.legend",
     { "aria-label": "Legend" },
     item("request", "a number"),
-    item("answer", "its square"),
+    item("response", "its square"),
   );
 }

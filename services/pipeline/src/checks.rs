@@ -53,7 +53,7 @@ impl Checks for Pipeline {
         let other = self.masters.iter().find(|(_, other)| **other == epoch);
         let violation =
             other.map(|(other, _)| format!("{} and {other} in epoch {epoch}", node.key));
-        self.epochs.judge(time.at, violation);
+        self.epochs.check(time.at, violation);
         self.masters.insert(node.key.to_owned(), epoch);
     }
 

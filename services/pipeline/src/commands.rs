@@ -91,22 +91,22 @@ impl Run for Pipeline {
                     receive(&address, session.deadline()).await.context(address)?
                 };
                 let number = number.to_string();
-                session.answer(&number, json!({ "number": number })).await;
+                session.respond(&number, json!({ "number": number })).await;
             }
             Self::Assign { number, at } => {
                 let address = address(session, at, "pipeline-worker", "port").await?;
                 let square = master::assign(&address, &number, session.deadline()).await;
                 let square = square.context(address)?.to_string();
                 let json = json!({ "number": number.to_string(), "square": square });
-                session.answer(square, json).await;
+                session.respond(square, json).await;
             }
             Self::Members => {
                 let members = registry.members().await?;
-                session.answer(table(&members), &members).await;
+                session.respond(table(&members), &members).await;
             }
             Self::Results { follow: false } => {
                 for result in registry.results().await? {
-                    session.answer(&result, &result).await;
+                    session.respond(&result, &result).await;
                 }
             }
             Self::Results { follow: true } => follow(&registry, session).await?,
@@ -176,7 +176,7 @@ async fn follow(registry: &Client, session: &Session) -> Result<(), Failure> {
                     session.progress(format!("results {first} to {end} are no longer kept")).await;
                 }
                 last = square.index;
-                session.answer(&square, &square).await;
+                session.respond(&square, &square).await;
             }
         }
     }

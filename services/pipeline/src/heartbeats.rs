@@ -35,7 +35,7 @@ pub(crate) async fn send_during<A>(
         }
     };
     // Heartbeats would fill the list of traces.
-    let result = Span::quiet().scope(work).await;
+    let result = Span::unsampled().scope(work).await;
     if let Some(Registration { number, .. }) = registration {
         // If this fails, for example because the registry stops too, the registration expires.
         let _ = timeout(DEREGISTER_TIMEOUT, registry.deregister(&member.id, number)).await;

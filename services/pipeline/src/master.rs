@@ -132,7 +132,7 @@ impl Master {
                 last = results.last().map_or(0, |square| square.index);
                 (epoch, is_active) = (granted, granted > 0 && is_elected);
                 if is_active {
-                    self.events.tell(&format!("resumes after result {last}, in epoch {epoch}"));
+                    self.events.publish(&format!("resumes after result {last}, in epoch {epoch}"));
                 }
             }
             if is_active && let Some(number) = self.receive().await {
@@ -175,7 +175,7 @@ impl Master {
                 }
                 Err(CallError::Rejected(status)) => {
                     let reason = status.message();
-                    self.events.tell(&format!("{}² is rejected: {reason}", result.number));
+                    self.events.publish(&format!("{}² is rejected: {reason}", result.number));
                     self.view.send_modify(|view| view.rejected += 1);
                     return false;
                 }

@@ -127,7 +127,7 @@ impl Registry {
         }
         *storage = Storage { state: next, json: text };
         drop(storage);
-        events.iter().for_each(|event| self.events.tell(event));
+        events.iter().for_each(|event| self.events.publish(event));
         if changed {
             self.changes.send_replace(());
         }

@@ -195,7 +195,7 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     member.labels.insert("certificate".to_owned(), certificate);
     let sender = source.clone();
     let tls = chassis.listen_tcp(tls_address, move |stream, _| {
-        let config = shared_tls.as_ref().map_or_else(|| own.clone(), Tls::open_server);
+        let config = shared_tls.as_ref().map_or_else(|| own.clone(), Tls::public_server);
         sender.clone().send_by_tls(stream, config)
     });
     let tls = tls.await?;

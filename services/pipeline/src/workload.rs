@@ -23,9 +23,9 @@ pub static WORKLOAD: Workload = Workload {
         _ => Box::pin(assign(client)),
     },
     finish: None,
-    judge: |history| vec![check_squares(history), check_results(history)],
-    faults: NemesisConfig {
-        at_once: |nodes| nodes / 2,
+    check: |history| vec![check_squares(history), check_results(history)],
+    nemesis: NemesisConfig {
+        max_faulty: |nodes| nodes / 2,
         is_target: |view| view["role"] == "active",
         ..NemesisConfig::of_processes("pipeline")
     },
@@ -43,7 +43,7 @@ async fn follow(mut client: Client) -> Result<(), Failure> {
         while let Some(Some(squares)) = client.wait_for(results.next()).await {
             for square in squares {
                 last = square.index;
-                client.begin("result", json!({})).answered(square);
+                client.begin("result", json!({})).succeeded(square);
             }
         }
     }
@@ -63,7 +63,7 @@ async fn assign(mut client: Client) -> Result<(), Failure> {
         let worker = workers.choose(&mut client.random).expect("there is at least one");
         let call = client.begin(operation, input);
         match master::request_square(worker, &number, master::WORKER_TIMEOUT).await {
-            Ok(square) => call.answered(square.to_string()),
+            Ok(square) => call.succeeded(square.to_string()),
             // Workers are stateless, so a failed request has no effect.
             Err(error) => call.failed(format!("{error:#}")),
         }
@@ -87,7 +87,7 @@ fn check_squares(history: &History) -> CheckResult {
 }
 
 fn check_results(history: &History) -> CheckResult {
-    let results: Vec<_> = history.answered("result").collect();
+    let results: Vec<_> = history.succeeded("result").collect();
     let field = |result: &Value, name: &str| result[name].as_u64().unwrap_or_default();
     let violation = results.windows(2).find_map(|pair| {
         let [(first, _, one), (second, _, next)] = pair else { return None };
@@ -102,7 +102,7 @@ fn check_results(history: &History) -> CheckResult {
         } else {
             return None;
         };
-        Some(Violation { reason, calls: vec![*first, *second] })
+        Some(Violation { reason, operations: vec![*first, *second] })
     });
     let title = "Results are complete and in order, and each epoch has one master";
     CheckResult::new("pipeline/results", title, results.len(), violation)

@@ -16,7 +16,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tempfile::TempDir;
-use testing::commands::{Answers, Shell};
+use testing::commands::{CommandOutput, Shell};
 use testing::process::{Process, free_address};
 use testing::wait::until;
 
@@ -62,7 +62,7 @@ impl Node {
     }
 
     /// Runs a command with this process alone.
-    async fn run(&self, line: &str) -> Answers {
+    async fn run(&self, line: &str) -> CommandOutput {
         Shell::new(&pipeline::COMMANDS, from_ref(&self.side)).succeed(line).await
     }
 }
@@ -199,7 +199,7 @@ async fn legacy_programs_and_commands_are_served() {
     assert_eq!(pipeline.registry.run("members").await.json[0][1]["epoch"], 1);
     assert!(pipeline.registry.run("results").await.text.starts_with("1: "));
     let checked = master.run("check --during 0.5").await;
-    assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+    assert_eq!(checked.json[0][0]["passed"], true, "{checked:?}");
 }
 
 #[tokio::test]

@@ -87,7 +87,7 @@ async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
     let [(_, ours), (_, peer)] = sides;
     let title = format!("{CLIENTS} clients in lock-step");
     let mut section = Section::new(title, "a bare tokio line server");
-    section.add(ours.beside(&peer, "responses").goal(Goal::RatioAtLeast(0.95)));
+    section.add(ours.compare_with(&peer, "responses").goal(Goal::RatioAtLeast(0.95)));
     let [cost, peer_cost] = [&ours, &peer].map(|rounds| rounds.cost_us()[0]);
     section.add(Figure::new("CPU time per response", "µs", cost).against(peer_cost));
     section.note(ours.note("the server waits for the clients"));
@@ -106,7 +106,7 @@ async fn round(address: SocketAddr, length: Duration) -> anyhow::Result<Tally> {
                 let sent_at = Instant::now();
                 let sent = stream.write_all(b"15492781\n").await;
                 match sent.and(stream.read_exact(&mut response).await) {
-                    Ok(_) if response == RESPONSE => tally.answer(sent_at.elapsed()),
+                    Ok(_) if response == RESPONSE => tally.record(sent_at.elapsed()),
                     Ok(_) => tally.fail("a wrong response").await,
                     Err(error) => tally.fail(error).await,
                 }

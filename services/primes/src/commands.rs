@@ -87,7 +87,7 @@ impl Run for Primes {
                 }
             };
             let json = json!({ "number": number, "is_prime": is_prime, "response": response });
-            session.answer(format!("{number} {response}"), json).await;
+            session.respond(format!("{number} {response}"), json).await;
         }
         Ok(())
     }

@@ -17,8 +17,8 @@ pub static WORKLOAD: Workload = Workload {
     about: "Clients test numbers for primality, and request explanations.",
     client: |client| Box::pin(run_client(client)),
     finish: None,
-    judge: check_history,
-    faults: NemesisConfig::of_processes("primes"),
+    check: check_history,
+    nemesis: NemesisConfig::of_processes("primes"),
     bugs: bugs::BUGS,
 };
 
@@ -64,7 +64,7 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
             server.request(line(&input)).await
         };
         match exchange.await {
-            Ok(response) => call.answered(response),
+            Ok(response) => call.succeeded(response),
             Err(error) => {
                 // Requests have no side effects. Reconnects, so that a late response is not taken
                 // for the next one.

@@ -106,7 +106,7 @@ async fn interrupted_server_stops_although_clients_are_connected() {
     let mut stream = server.connect().await;
     assert_eq!(request(&mut stream, "7\n").await, "is prime\n");
     server.process.signal(Signal::INT);
-    assert!(server.process.ended(DEADLINE).await.success());
+    assert!(server.process.wait_for_exit(DEADLINE).await.success());
     assert_eq!(stream.read(&mut [0]).await.expect("closed in order"), 0);
     assert!(!server.process.log().contains("cut"), "{}", server.process.log());
 }
@@ -125,7 +125,7 @@ async fn commands_print_the_output_of_the_course_document() {
     assert_eq!(responses.text, "15492810 is not prime: its smallest factor is 2\n");
     assert!(shell.fail("seven", 1).await.starts_with("\"seven\" is not a whole number"));
     let checked = shell.succeed("check --during 0.5").await;
-    assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+    assert_eq!(checked.json[0][0]["passed"], true, "{checked:?}");
 }
 
 #[tokio::test]

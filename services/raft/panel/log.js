@@ -2,7 +2,7 @@
 // snapshot, or missing.
 
 import { element, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { count, cut } from "/page/format.js";
+import { count, truncate } from "/page/format.js";
 import { cell, columns, viewOf } from "./terms.js";
 import { clamp } from "/page/values.js";
 
@@ -57,7 +57,7 @@ export class Log {
         class: isLeader ? "log-name leads" : "log-name",
         "data-health": node.health,
       });
-      setText(row.name, cut(node.name, width < size * 30 ? 4 : 7));
+      setText(row.name, truncate(node.name, width < size * 30 ? 4 : 7));
       setText(row.end, view.seen ? count(view.last) : "–");
       const [kind, label, title] = earlier(view, Math.min(window.from - 1, view.last));
       set(row.early, { class: `cell ${kind}` });
@@ -139,10 +139,10 @@ function earlier(view, last) {
     view.snapshot > 0
       ? [
           "snapshot",
-          `snap ${cut(String(view.snapshot), 6)}`,
+          `snap ${truncate(String(view.snapshot), 6)}`,
           `the snapshot holds 1 to ${view.snapshot}; the log begins at ${view.first}`,
         ]
-      : ["applied", `1–${cut(String(last), 6)}`, `entries up to ${last}`];
+      : ["applied", `1–${truncate(String(last), 6)}`, `entries up to ${last}`];
   return last < 1 || !view.seen ? ["absent", "", title] : [kind, label, title];
 }
 

@@ -3,7 +3,7 @@
 
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights, edge } from "/page/flights.js";
-import { age, count, cut, some, words } from "/page/format.js";
+import { age, count, truncate, some, words } from "/page/format.js";
 import { Links } from "/page/links.js";
 import { Log, legend, logLegend } from "./log.js";
 import { links, nodesOf } from "/page/state.js";
@@ -128,8 +128,8 @@ export class Drawing {
     }
     const leader = leaderOf(nodes);
     const term = Math.max(...nodes.map((each) => viewOf(each).term));
-    setText(this.term, `term ${cut(String(term), 9)}`);
-    setText(this.under, leader ? `${cut(leader.name, 12)} leads` : "no leader");
+    setText(this.term, `term ${truncate(String(term), 9)}`);
+    setText(this.under, leader ? `${truncate(leader.name, 12)} leads` : "no leader");
     set(this.under, { "data-none": leader === null });
     if (this.drawn !== app.state.nodes || this.chosen !== app.chosen) {
       Object.assign(this, { drawn: app.state.nodes, chosen: app.chosen });

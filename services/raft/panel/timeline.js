@@ -2,7 +2,7 @@
 // their term. It can be scrolled, and a click shows the whole page at that time.
 
 import { element, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { clock, cut } from "/page/format.js";
+import { clock, truncate } from "/page/format.js";
 import { clamp } from "/page/values.js";
 import { legend } from "./log.js";
 import { Terms } from "./terms.js";
@@ -120,7 +120,9 @@ export class Timeline {
     const terms = new Map();
     bands.forEach(([key, segments], at) => {
       const y = top + at * lane;
-      shapes.push(text(cut(key.split("/").slice(1).join("/"), 5), 0, y + lane / 2, "log-name"));
+      shapes.push(
+        text(truncate(key.split("/").slice(1).join("/"), 5), 0, y + lane / 2, "log-name"),
+      );
       for (const each of segments) {
         if (each.role === "gone") continue;
         const [x1, x2] = [x(each.from), x(each.to)];
@@ -134,7 +136,7 @@ export class Timeline {
     });
     let free = 0;
     for (const [term, [x1]] of [...terms].sort((a, b) => a[1][0] - b[1][0])) {
-      const label = `t${cut(String(term), 8)}`;
+      const label = `t${truncate(String(term), 8)}`;
       if (x1 < free) continue;
       free = x1 + label.length * size * 0.7 + 6;
       shapes.push(

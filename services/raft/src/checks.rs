@@ -14,7 +14,9 @@ mod view;
 
 use std::collections::BTreeMap;
 
-use command::checks::{Changes, Checks, Observation, Processes, Time, Verdict, clock, is_certain};
+use command::checks::{
+    Changes, Checks, Observation, Processes, Time, Verdict, clock, is_surely_running,
+};
 
 use self::terms::Terms;
 use self::view::View;
@@ -32,7 +34,8 @@ struct LastView {
 impl LastView {
     /// Whether the view certainly comes from this process.
     fn is_of(&self, started: Option<u64>) -> bool {
-        self.started == started && started.is_some_and(|started| is_certain(started, self.at))
+        self.started == started
+            && started.is_some_and(|started| is_surely_running(started, self.at))
     }
 }
 
@@ -177,7 +180,7 @@ impl Checks for RaftChecks {
         let Some(view) = view.and_then(|view| View::read(view, node.name)) else { return };
         let started = node.started;
         let inconsistency = view.inconsistency();
-        self.index_order.judge(
+        self.index_order.check(
             at,
             inconsistency.map(|problem| format!("{} at {}: {problem}", node.key, clock(at))),
         );
@@ -213,7 +216,7 @@ impl RaftChecks {
                 "{key}: {what} fell from {from} at {then} to {to} at {when} in the same process"
             )
         });
-        self.monotonic.judge(at, decreases.collect::<Vec<_>>());
+        self.monotonic.check(at, decreases.collect::<Vec<_>>());
         if let Some(vote) = old.vote.filter(|_| old.term == view.term) {
             let other = (view.vote != Some(vote)).then(|| {
                 let now = view.vote.map_or("no node".to_owned(), |vote| vote.to_string());
@@ -222,7 +225,7 @@ impl RaftChecks {
                     old.term
                 )
             });
-            self.one_vote.judge(at, other);
+            self.one_vote.check(at, other);
         }
     }
 
@@ -258,7 +261,7 @@ impl RaftChecks {
             return;
         };
         if before == vote {
-            self.one_vote.judge(at, None);
+            self.one_vote.check(at, None);
         } else {
             server.changed_vote = Some(ChangedVote { durable, vote, at, started });
         }
@@ -267,14 +270,14 @@ impl RaftChecks {
     fn check_leader(&mut self, at: u64, node: &Observation, view: &View, processes: &Processes) {
         let (Some(leader), Some(started)) = (view.known_leader(), node.started) else { return };
         self.terms.record_leader(view.term, leader, at, started, node.key);
-        self.election_safety.judge(at, None);
+        self.election_safety.check(at, None);
         if !view.is_leader {
             return;
         }
         let lacking = self
             .terms
-            .missing_commit(view.term, view.last, |seen| processes.connect(seen, started));
-        self.leader_completeness.judge(
+            .missing_commit(view.term, view.last, |seen| processes.has_witness(seen, started));
+        self.leader_completeness.check(
             at,
             lacking.map(|(term, commit, seen)| {
                 format!(
@@ -295,7 +298,7 @@ impl RaftChecks {
         for &(id, matched) in &view.matched {
             let key = format!("raft/{id}");
             let Some(server) = self.servers.get_mut(&key) else { continue };
-            let started = processes.started(&key).filter(|started| is_certain(*started, at));
+            let started = processes.started(&key).filter(|started| is_surely_running(*started, at));
             let Some(started) = started else { continue };
             let fresh = ExpectedLog {
                 term: view.term,
@@ -342,14 +345,14 @@ impl RaftChecks {
                 clock(at)
             )
         });
-        self.match_index.judge(at, violation);
+        self.match_index.check(at, violation);
     }
 
     /// Checks pending contradictions again, because a new witness may connect them.
     fn check_pending(&mut self, at: u64, processes: &Processes) {
         for (key, server) in &mut self.servers {
             let certain = |changed_vote: &mut ChangedVote| {
-                processes.connect(changed_vote.durable.at, changed_vote.started)
+                processes.has_witness(changed_vote.durable.at, changed_vote.started)
             };
             let Some(ChangedVote { durable, vote, at: when, .. }) =
                 server.changed_vote.take_if(certain)
@@ -363,12 +366,12 @@ impl RaftChecks {
                 clock(durable.at),
                 clock(when)
             );
-            self.one_vote.judge(at, Some(violation));
+            self.one_vote.check(at, Some(violation));
         }
         let violation =
-            self.terms.conflicting_leaders(|seen, began| processes.connect(seen, began));
+            self.terms.conflicting_leaders(|seen, began| processes.has_witness(seen, began));
         for violation in violation {
-            self.election_safety.judge(at, Some(violation));
+            self.election_safety.check(at, Some(violation));
         }
     }
 }

@@ -138,7 +138,7 @@ impl Run for Raft {
                 let request = pb::TransferLeadershipRequest { to, ..<_>::default() };
                 let leader = client.send(request).await.map_err(failure("transfer"))?.leader;
                 let text = format!("node {leader} is the leader");
-                session.answer(text, json!({ "leader": leader })).await;
+                session.respond(text, json!({ "leader": leader })).await;
             }
             Self::Snapshot { node } => members::snapshot(session, client, node).await?,
             Self::Suspend { node, seconds } => {
@@ -149,7 +149,7 @@ impl Run for Raft {
                 let request = pb::SuspendRequest { period: seconds };
                 client.send_to(&node, request).await.map_err(failure("suspend"))?;
                 let response = json!({ "done": true, "suspended": seconds });
-                session.answer(format!("suspended for {seconds} s"), response).await;
+                session.respond(format!("suspended for {seconds} s"), response).await;
             }
             Self::Lease(command) => command.run(session, client).await?,
             Self::Member(command) => command.run(session, client).await?,
@@ -159,14 +159,14 @@ impl Run for Raft {
                 let text =
                     leader.as_ref().map(|leader| format!("{} {}", leader.id, leader.address));
                 let text = text.unwrap_or_else(|| "there is no leader".into());
-                session.answer(text, json!({ "leader": leader })).await;
+                session.respond(text, json!({ "leader": leader })).await;
                 succeeded(leader.is_some())?;
             }
             Self::Setval { key, text } => {
                 let request = pb::SetValRequest { key, value: text.join(" ") };
                 let success = client.send_to(&connected(session)?, request).await?.success;
                 let text = if success { "done" } else { "not done" };
-                session.answer(text, json!({ "success": success })).await;
+                session.respond(text, json!({ "success": success })).await;
                 succeeded(success)?;
             }
             Self::Getval { key } => {

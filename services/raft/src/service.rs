@@ -14,7 +14,9 @@ mod watch;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use chassis::{Chassis, EffectHandler, Events, Faults, Inbox, PendingRequests, Services, Shutdown};
+use chassis::{
+    Chassis, EffectHandler, Events, Inbox, InjectedFaults, PendingRequests, Services, Shutdown,
+};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterServiceServer;
 use proto::ensemble::raft::v1::peer_service_server::PeerServiceServer;
@@ -54,7 +56,7 @@ pub(crate) struct Node {
     pub(crate) owner: Owner,
     pub(crate) storage: Storage,
     /// `None` if fault injection is disabled.
-    pub(crate) faults: Option<Faults>,
+    pub(crate) faults: Option<InjectedFaults>,
 }
 
 /// The response of the store and its applied index; `None` for a request that is not for the store.
@@ -153,7 +155,7 @@ impl Service {
         request: impl FnOnce(RequestId) -> Request,
     ) -> Result<Outcome, Status> {
         self.check_membership()?;
-        match tokio::time::timeout(REQUEST_TIMEOUT, self.0.pending_requests.ask(request)).await {
+        match tokio::time::timeout(REQUEST_TIMEOUT, self.0.pending_requests.call(request)).await {
             Ok(Some(outcome)) => outcome.map_err(|error| self.error_status(error, route)),
             Ok(None) => Err(shutting_down()),
             Err(_) => Err(Status::deadline_exceeded(
@@ -287,7 +289,7 @@ impl Service {
         if let Some(has_leader) = has_leader {
             self.0.has_leader.send_replace(has_leader);
         }
-        self.0.events.tell(&text);
+        self.0.events.publish(&text);
     }
 }
 
@@ -295,13 +297,15 @@ impl EffectHandler<Raft> for Service {
     fn notify(&mut self, notification: Notification) {
         match notification {
             Notification::Response(request_id, response, index) => {
-                self.0.pending_requests.settle(request_id, Ok(Some((response, index))));
+                self.0.pending_requests.complete(request_id, Ok(Some((response, index))));
             }
             Notification::Failed(request_id, error) => {
                 self.0.metrics.count_error(&error);
-                self.0.pending_requests.settle(request_id, Err(error));
+                self.0.pending_requests.complete(request_id, Err(error));
             }
-            Notification::Done(request_id) => self.0.pending_requests.settle(request_id, Ok(None)),
+            Notification::Done(request_id) => {
+                self.0.pending_requests.complete(request_id, Ok(None))
+            }
             Notification::CommandAppended(index, trace) => {
                 self.0.command_spans.logged(index, trace)
             }

@@ -10,7 +10,7 @@ pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use pb::outcome::Outcome;
 use proto::ensemble::raft::v1 as pb;
 use protocol::{NodeId, RequestId};
@@ -91,7 +91,7 @@ pub(crate) fn encode(message: &Message, me: NodeId) -> pb::LinkRequest {
 
 pub(crate) fn decode(message: pb::LinkRequest, from: NodeId) -> Parsed<Message> {
     use pb::link_request::Message as Wire;
-    match message.message.ok_or_else(|| wrong("message", "missing"))? {
+    match message.message.ok_or_else(|| field_error("message", "missing"))? {
         Wire::RequestVote(request) => {
             check_sender("candidate_id", from, request.candidate_id)?;
             decode_request_vote(&request)
@@ -119,7 +119,7 @@ pub(crate) fn decode(message: pb::LinkRequest, from: NodeId) -> Parsed<Message> 
         }
         Wire::TimeoutNow(now) => Ok(Message::TimeoutNow { term: term("term", now.term)? }),
         Wire::Propose(propose) => {
-            let command = propose.command.ok_or_else(|| wrong("command", "missing"))?;
+            let command = propose.command.ok_or_else(|| field_error("command", "missing"))?;
             let term = term("term", propose.term)?;
             Ok(Message::Propose(term, RequestId(propose.request_id), decode_command(command)?))
         }
@@ -137,7 +137,7 @@ pub(crate) fn decode(message: pb::LinkRequest, from: NodeId) -> Parsed<Message> 
             })
         }
         Wire::ConfChange(request) => {
-            let change = request.change.ok_or_else(|| wrong("change", "missing"))?;
+            let change = request.change.ok_or_else(|| field_error("change", "missing"))?;
             Ok(Message::ConfChange(RequestId(request.request_id), decode_change(change)?))
         }
         Wire::ConfChangeResponse(outcome) => {
@@ -153,14 +153,14 @@ fn check_sender(field: &str, from: NodeId, claimed: u64) -> Parsed<()> {
     if NodeId(claimed) == from {
         return Ok(());
     }
-    Err(wrong(field, format!("{claimed}, but the caller is {}", from.0)))
+    Err(field_error(field, format!("{claimed}, but the caller is {}", from.0)))
 }
 
 fn decode_request_vote(request: &pb::RequestVoteRequest) -> Parsed<Message> {
     let sender_term = term("term", request.term)?;
     let last = term("last_log_term", request.last_log_term)?;
     if sender_term < last {
-        return Err(wrong("last_log_term", format!("{last:?} is after {sender_term:?}")));
+        return Err(field_error("last_log_term", format!("{last:?} is after {sender_term:?}")));
     }
     Ok(Message::RequestVote(RequestVote {
         term: sender_term,
@@ -192,16 +192,16 @@ fn decode_append_entries(append: pb::AppendEntriesRequest) -> Parsed<Message> {
     if let Some(first) = entries.first() {
         if first.index != prev_log.index.next() {
             let reason = format!("{} after {}", first.index, prev_log.index);
-            return Err(wrong("entries[0].index", reason));
+            return Err(field_error("entries[0].index", reason));
         }
         if first.term < prev_log.term {
             let reason = format!("{:?} after {:?}", first.term, prev_log.term);
-            return Err(wrong("entries[0].term", reason));
+            return Err(field_error("entries[0].term", reason));
         }
     }
     let newest = entries.last().map_or(prev_log.term, |last| last.term);
     if sender_term < newest {
-        return Err(wrong("term", format!("{sender_term:?} has entries of {newest:?}")));
+        return Err(field_error("term", format!("{sender_term:?} has entries of {newest:?}")));
     }
     Ok(Message::AppendEntries(AppendEntries {
         term: sender_term,
@@ -268,12 +268,12 @@ fn decode_install_snapshot(install: pb::InstallSnapshot) -> Parsed<Message> {
         term: term("last_term", install.last_term)?,
     };
     if last.index == Index(0) {
-        return Err(wrong("last_index", "a snapshot contains one entry at least"));
+        return Err(field_error("last_index", "a snapshot contains one entry at least"));
     }
     if sender_term < last.term {
-        return Err(wrong("last_term", format!("{:?} is after {sender_term:?}", last.term)));
+        return Err(field_error("last_term", format!("{:?} is after {sender_term:?}", last.term)));
     }
-    let chunk = decode_chunk(install.chunk.ok_or_else(|| wrong("chunk", "missing"))?)?;
+    let chunk = decode_chunk(install.chunk.ok_or_else(|| field_error("chunk", "missing"))?)?;
     Ok(Message::InstallSnapshot(InstallSnapshot {
         term: sender_term,
         last_included: last,
@@ -309,7 +309,7 @@ fn encode_change(change: &ConfChange) -> pb::ConfChange {
 /// Decodes a change of the members or the leader. A new voter starts as [`MemberRole::Joining`].
 fn decode_change(change: pb::ConfChange) -> Parsed<ConfChange> {
     use pb::conf_change::Change as Wire;
-    Ok(match change.change.ok_or_else(|| wrong("change", "missing"))? {
+    Ok(match change.change.ok_or_else(|| field_error("change", "missing"))? {
         Wire::Add(add) => {
             let role = if add.learner { MemberRole::Learner } else { MemberRole::Joining };
             ConfChange::Add(NodeId(add.id), address(&add.address)?, role)
@@ -332,10 +332,10 @@ fn decode_outcome<T>(
     read: impl FnOnce(Outcome) -> Option<Parsed<T>>,
 ) -> Parsed<Message> {
     let request_id = RequestId(outcome.request_id);
-    let outcome = outcome.outcome.ok_or_else(|| wrong("outcome", "missing"))?;
+    let outcome = outcome.outcome.ok_or_else(|| field_error("outcome", "missing"))?;
     if let Outcome::Error(error) = &outcome {
         return Ok(message(request_id, Err(decode_error(error)?)));
     }
-    let read = read(outcome).ok_or_else(|| wrong("outcome", "does not fit the request"))?;
+    let read = read(outcome).ok_or_else(|| field_error("outcome", "does not fit the request"))?;
     Ok(message(request_id, Ok(read?)))
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use fault_test::{
-    Call, CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Outcome, Violation,
+    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Operation, Outcome, Violation,
     Workload,
 };
 use pb::condition::Condition as Kind;
@@ -33,14 +33,14 @@ pub static WORKLOAD: Workload = Workload {
         _ => Box::pin(read_and_write(client)),
     },
     finish: None,
-    judge: |history| vec![check_linearizability(history), check_watch(history)],
-    faults: NemesisConfig {
+    check: |history| vec![check_linearizability(history), check_watch(history)],
+    nemesis: NemesisConfig {
         role: "raft-node",
         kinds: FaultKind::ALL,
         // A majority keeps running.
-        at_once: |nodes| nodes.saturating_sub(1) / 2,
+        max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_target: |view| view["role"] == "leader",
-        repair: Duration::ZERO,
+        recovery_time: Duration::ZERO,
     },
     bugs: bugs::BUGS,
 };
@@ -66,7 +66,7 @@ async fn watch(mut client: Client) -> Result<(), Failure> {
             let key = event.item.unwrap_or_default().key;
             let key = String::from_utf8_lossy(&key[prefix.len()..]);
             let change = json!({ "key": key, "version": event.version });
-            client.begin("watch", json!({})).answered(change);
+            client.begin("watch", json!({})).succeeded(change);
         }
     }
     Ok(())
@@ -115,7 +115,7 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
                 let version = [&response, &response["found"], &response["condition_failed"]]
                     .map(|it| &it["version"]);
                 seen.insert(key, version.into_iter().find_map(Value::as_u64).unwrap_or(0));
-                call.answered(response);
+                call.succeeded(response);
             }
             Err(error) => {
                 if let Error::NoSession(_) = error {
@@ -144,8 +144,8 @@ fn item_json(pb::Item { value, version, created, .. }: pb::Item) -> Value {
 
 /// Checks that each operation takes effect at one instant between its invocation and its response.
 fn check_linearizability(history: &History) -> CheckResult {
-    let calls = history.calls.iter().enumerate().filter(|(_, call)| call.operation != "watch");
-    let events = |(position, call): (usize, &Call)| {
+    let calls = history.operations.iter().enumerate().filter(|(_, call)| call.name != "watch");
+    let events = |(position, call): (usize, &Operation)| {
         [(call.began_us, false, position), (call.ended_us, true, position)]
     };
     let mut events: Vec<_> = calls.flat_map(events).collect();
@@ -153,15 +153,15 @@ fn check_linearizability(history: &History) -> CheckResult {
     let (mut operations, mut positions) = (linearizability::History::default(), Vec::new());
     let mut ids = BTreeMap::new();
     for (at, has_ended, position) in events {
-        let (call, at) = (&history.calls[position], Duration::from_micros(at));
+        let (call, at) = (&history.operations[position], Duration::from_micros(at));
         if !has_ended {
             ids.insert(position, begin(&mut operations, at, call));
             positions.push(position);
             continue;
         }
         match &call.outcome {
-            Outcome::Answered(value) => {
-                operations.complete(ids[&position], at, parse_response(call.operation, value));
+            Outcome::Succeeded(value) => {
+                operations.complete(ids[&position], at, parse_response(call.name, value));
             }
             Outcome::Failed(_) => operations.reject(ids[&position]),
             Outcome::Unknown(_) => (),
@@ -175,13 +175,13 @@ fn check_linearizability(history: &History) -> CheckResult {
         Err(violation) => {
             let needed = operations.minimal_counterexample(&violation);
             let calls = needed.into_iter().map(|id| positions[id.0]).collect();
-            (positions.len(), Some(Violation { reason: violation.explanation, calls }))
+            (positions.len(), Some(Violation { reason: violation.explanation, operations: calls }))
         }
     };
     CheckResult::new("raft/linearizable", title, checked, violation)
 }
 
-fn begin(operations: &mut linearizability::History, at: Duration, call: &Call) -> OperationId {
+fn begin(operations: &mut linearizability::History, at: Duration, call: &Operation) -> OperationId {
     let text = |name: &str| call.input[name].as_str().unwrap_or_default().as_bytes();
     let (key, client) = (text("key").into(), call.client);
     let condition = match call.input["if_version"].as_u64() {
@@ -189,7 +189,7 @@ fn begin(operations: &mut linearizability::History, at: Duration, call: &Call) -
         Some(0) => Condition::Absent,
         Some(version) => Condition::Version(Index(version)),
     };
-    let action = match call.operation {
+    let action = match call.name {
         "get" => return operations.get(client, at, key),
         "delete" => Action::Delete { key, condition },
         _ => Action::Put { key, value: text("value").into(), lease: None, condition },
@@ -222,20 +222,20 @@ fn parse_response(operation: &str, response: &Value) -> StoreResponse {
 /// The watch returns each change once and in order.
 fn check_watch(history: &History) -> CheckResult {
     let version = |response: &Value| response["version"].as_u64();
-    let watched = history.answered("watch");
+    let watched = history.succeeded("watch");
     let watched = watched.filter_map(|(position, _, change)| Some((version(change)?, position)));
     let watched: Vec<_> = watched.collect();
     let seen: BTreeSet<_> = watched.iter().map(|(version, _)| *version).collect();
     let disorder = watched.windows(2).find(|pair| pair[1].0 <= pair[0].0).map(|pair| Violation {
         reason: format!("the watch returned version {} after {}", pair[1].0, pair[0].0),
-        calls: pair.iter().map(|(_, position)| *position).collect(),
+        operations: pair.iter().map(|(_, position)| *position).collect(),
     });
-    let changes = history.answered("put").chain(history.answered("delete"));
+    let changes = history.succeeded("put").chain(history.succeeded("delete"));
     let missed = || {
         let (first, last) = (*seen.first()?, *seen.last()?);
         // The deletion of a key that does not exist changes nothing.
         let changes = changes
-            .filter(|(_, call, response)| call.operation == "put" || response["previous"].is_u64());
+            .filter(|(_, call, response)| call.name == "put" || response["previous"].is_u64());
         let mut versions =
             changes.filter_map(|(position, _, response)| Some((version(response)?, position)));
         versions.find(|(it, _)| (first..last).contains(it) && !seen.contains(it))
@@ -243,7 +243,7 @@ fn check_watch(history: &History) -> CheckResult {
     let violation = disorder.or_else(|| {
         missed().map(|(version, position)| Violation {
             reason: format!("the watch did not return version {version}"),
-            calls: vec![position],
+            operations: vec![position],
         })
     });
     let title = "A watch returns every change once and in order";

@@ -122,7 +122,7 @@ pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
 }
 
 /// Returns the messages that `ensemble up` prints after it has started a role with these settings.
-pub fn notifications(role: &str, settings: &Environment) -> Vec<&'static str> {
+pub fn warnings(role: &str, settings: &Environment) -> Vec<&'static str> {
     if role != "task-master" {
         return Vec::new();
     }

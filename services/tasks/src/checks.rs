@@ -79,7 +79,7 @@ impl Checks for TaskChecks {
                 let here = format!("attempt {attempt} on {}", node.name);
                 format!("task {task}: {here}, while {worker} has started attempt {other}")
             });
-            self.overlap.judge(time.at, evidence);
+            self.overlap.check(time.at, evidence);
         }
         while self.newest.len() > TASKS_LIMIT {
             self.newest.pop_first();
@@ -98,27 +98,27 @@ impl Checks for TaskChecks {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use testing::checks::{Actor, Stage};
+    use testing::checks::{CheckHarness, ObservedNode};
 
     use super::*;
 
     #[test]
     fn task_on_two_workers_is_a_violation_if_the_older_one_still_runs() {
-        let mut stage = Stage::new(TaskChecks::default());
+        let mut stage = CheckHarness::new(TaskChecks::default());
         let view = |heartbeats: u64, attempt: u64| {
             json!({ "heartbeats": heartbeats, "slots": 1,
                     "running": [{ "task": 7, "attempt": attempt }] })
         };
-        let mut old = Actor::new("tasks/a", view(1, 1));
-        let new = Actor::new("tasks/b", view(1, 2));
-        stage.see(&old);
-        stage.pass(20_000);
-        stage.see(&new);
+        let mut old = ObservedNode::new("tasks/a", view(1, 1));
+        let new = ObservedNode::new("tasks/b", view(1, 2));
+        stage.observe(&old);
+        stage.advance(20_000);
+        stage.observe(&new);
         // The last view of a frozen worker is stale, so it is no violation.
-        stage.pass(10_000);
+        stage.advance(10_000);
         stage.assert_passed("tasks/no-overlap");
         old.view = Some(view(2, 1));
-        stage.see(&old);
+        stage.observe(&old);
         stage.assert_failed("tasks/no-overlap", &["task 7", "attempt 1 on a", "b has started"]);
     }
 

@@ -140,16 +140,16 @@ impl Run for Tasks {
                         let text = format!("task {id} is queued");
                         session.value(format!("{id}\n"), text, json!({ "id": id })).await;
                     }
-                    None => session.answer("sent", json!({ "status": "ok" })).await,
+                    None => session.respond("sent", json!({ "status": "ok" })).await,
                 }
             }
             Self::List { filter, before, limit } => {
                 let tasks = client.list(filter.read()?, before, limit).await?;
-                session.answer(tables::tasks(&tasks), &tasks).await;
+                session.respond(tables::tasks(&tasks), &tasks).await;
             }
             Self::Show { id } => {
                 let details = client.show(id).await?;
-                session.answer(tables::details(&details), &details).await;
+                session.respond(tables::details(&details), &details).await;
             }
             Self::Output { id, follow, attempt } => {
                 if follow {
@@ -160,22 +160,22 @@ impl Run for Tasks {
             }
             Self::Cancel(filter) => {
                 let count = client.cancel(filter.read()?).await?;
-                session.answer(format!("{count} cancelled"), json!({ "count": count })).await;
+                session.respond(format!("{count} cancelled"), json!({ "count": count })).await;
             }
             Self::Retry(filter) => {
                 let count = client.retry(filter.read()?).await?;
-                session.answer(format!("{count} requeued"), json!({ "count": count })).await;
+                session.respond(format!("{count} requeued"), json!({ "count": count })).await;
             }
             Self::Schedule(schedule) => schedules::run(schedule, &client, session).await?,
             Self::Workers => {
                 let workers = client.workers().await?;
-                session.answer(tables::workers(&workers), &workers).await;
+                session.respond(tables::workers(&workers), &workers).await;
             }
             Self::Drain { worker, resume } => {
                 client.drain(&worker, resume).await?;
                 let what = if resume { "gets tasks again" } else { "gets no more tasks" };
                 let json = json!({ "worker": worker, "draining": !resume });
-                session.answer(format!("{worker} {what}"), json).await;
+                session.respond(format!("{worker} {what}"), json).await;
             }
             Self::Check(check) => check.run(session, &PANEL).await?,
         }

@@ -35,7 +35,7 @@ mod workload;
 
 use command::Panel;
 
-pub use self::access::notifications;
+pub use self::access::warnings;
 pub use self::commands::COMMANDS;
 pub use self::role::{MASTER, ROLES, WORKER};
 pub use self::workload::WORKLOAD;

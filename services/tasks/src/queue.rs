@@ -18,7 +18,7 @@ use std::cmp::Reverse;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
-use chassis::server::status::{FieldError, wrong};
+use chassis::server::status::{FieldError, field_error};
 use sqlx::any::AnyRow;
 use sqlx::{AnyConnection, AssertSqlSafe, Row as _};
 
@@ -65,7 +65,7 @@ impl From<sqlx::Error> for Error {
 }
 
 impl From<FieldError> for Error {
-    fn from(FieldError(field, reason): FieldError) -> Self {
+    fn from(FieldError { field, reason }: FieldError) -> Self {
         Self::Invalid(field, reason)
     }
 }
@@ -416,9 +416,9 @@ impl<'c> Transaction<'c> {
                 Some(..=2) if !awaited.contains(&id) => awaited.push(id),
                 Some(..=3) => (),
                 Some(_) => {
-                    return Err(wrong("after", format!("task {id} did not succeed")).into());
+                    return Err(field_error("after", format!("task {id} did not succeed")).into());
                 }
-                None => return Err(wrong("after", format!("there is no task {id}")).into()),
+                None => return Err(field_error("after", format!("there is no task {id}")).into()),
             }
         }
         Ok(awaited)

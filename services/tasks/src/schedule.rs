@@ -1,6 +1,6 @@
 //! Schedules, which create tasks at the times of a cron expression.
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use croner::Cron;
 use croner::parser::CronParser;
 use jiff::Timestamp;
@@ -63,20 +63,26 @@ impl Schedule {
         self.spec.check().map_err(|error| error.within("spec"))?;
         if !self.spec.key.is_empty() || !self.spec.after.is_empty() || self.spec.start_at.is_some()
         {
-            return Err(wrong("spec", "a scheduled task has no `key`, `after` or `start_at`"));
+            return Err(field_error(
+                "spec",
+                "a scheduled task has no `key`, `after` or `start_at`",
+            ));
         }
         let zone = match &*self.time_zone {
             "" => TimeZone::UTC,
             name => TimeZone::get(name).map_err(|_| {
-                wrong("time_zone", format!("there is no {name}; give one such as Europe/Berlin"))
+                field_error(
+                    "time_zone",
+                    format!("there is no {name}; give one such as Europe/Berlin"),
+                )
             })?,
         };
         let cron: Cron = CronParser::new()
             .parse(&self.cron)
-            .map_err(|error| wrong("cron", format!("{}: {error}", self.cron)))?;
+            .map_err(|error| field_error("cron", format!("{}: {error}", self.cron)))?;
         match cron.find_next_occurrence(&time.to_zoned_datetime(zone), false) {
             Ok(next) => Ok(next.timestamp()),
-            Err(error) => Err(wrong("cron", format!("{} never matches: {error}", self.cron))),
+            Err(error) => Err(field_error("cron", format!("{} never matches: {error}", self.cron))),
         }
     }
 }

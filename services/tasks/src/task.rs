@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use clap::ValueEnum;
 use jiff::Timestamp;
 pub(crate) use proto::ensemble::tasks::v1::AttemptResult;
@@ -130,9 +130,9 @@ impl Spec {
     /// A field is missing, too long or contradicts another one.
     pub fn check(&self) -> Parsed<()> {
         match (self.cmd.trim().is_empty(), self.argv.first().is_none_or(String::is_empty)) {
-            (true, true) => return Err(wrong("cmd", "missing: a command line, or `argv`")),
+            (true, true) => return Err(field_error("cmd", "missing: a command line, or `argv`")),
             (false, _) if !self.argv.is_empty() => {
-                return Err(wrong("argv", "give this or `cmd`, not both"));
+                return Err(field_error("argv", "give this or `cmd`, not both"));
             }
             (true, false) | (false, _) => (),
         }
@@ -140,19 +140,19 @@ impl Spec {
         for text in texts.chain(self.env.iter().flat_map(|(name, value)| [name, value])) {
             if text.contains('\0') {
                 let reason = "no text that a process receives may contain a zero byte";
-                return Err(wrong("cmd", reason));
+                return Err(field_error("cmd", reason));
             }
         }
         if self.key.contains('\0') {
-            return Err(wrong("key", "it must not contain a zero byte"));
+            return Err(field_error("key", "it must not contain a zero byte"));
         }
         if let Some(name) = self.env.keys().find(|name| name.is_empty() || name.contains('=')) {
-            return Err(wrong("env", format!("`{name}` cannot be the name of a variable")));
+            return Err(field_error("env", format!("`{name}` cannot be the name of a variable")));
         }
         check_labels("labels", &self.labels)?;
         if let Target::Labels(labels) = &self.target {
             if labels.is_empty() {
-                return Err(wrong("target", "no labels: use `any` for any worker"));
+                return Err(field_error("target", "no labels: use `any` for any worker"));
             }
             check_labels("target", labels)?;
         }
@@ -164,7 +164,7 @@ impl Spec {
             ("key", self.key.len() as u64, " bytes", NAME_LIMIT as u64),
         ] {
             if value > limit {
-                return Err(wrong(field, format!("{value}{unit}: at most {limit}")));
+                return Err(field_error(field, format!("{value}{unit}: at most {limit}")));
             }
         }
         Ok(())
@@ -175,16 +175,8 @@ impl Spec {
         if self.argv.is_empty() {
             return self.cmd.clone();
         }
-        self.argv.iter().map(|argument| quoted(argument)).collect::<Vec<_>>().join(" ")
-    }
-}
-
-/// Quotes an argument for the shell.
-fn quoted(argument: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./=:,@%+".contains(&byte);
-    match !argument.is_empty() && argument.bytes().all(is_plain) {
-        true => argument.to_owned(),
-        false => format!("'{}'", argument.replace('\'', r"'\''")),
+        let quoter = shlex::Quoter::new().allow_nul(true);
+        quoter.join(self.argv.iter().map(String::as_str)).expect("only NUL is an error")
     }
 }
 
@@ -201,7 +193,7 @@ pub(crate) fn check_name(field: &str, name: &str) -> Parsed<()> {
         return Ok(());
     }
     let rule = format!("1 to {NAME_LIMIT} bytes without `=`, `,` and `*`");
-    Err(wrong(field, format!("`{name}` is not a valid label: {rule}")))
+    Err(field_error(field, format!("`{name}` is not a valid label: {rule}")))
 }
 
 /// The state of a task.
@@ -443,6 +435,6 @@ mod tests {
     fn arguments_are_quoted_for_the_shell() {
         let argv = ["echo", "it's", "", "a b", "$HOME", "--x=1"].map(String::from).to_vec();
         let spec = Spec { argv, ..Spec::default() };
-        assert_eq!(spec.command_line(), r"echo 'it'\''s' '' 'a b' '$HOME' --x=1");
+        assert_eq!(spec.command_line(), r#"echo "it's" '' 'a b' '$HOME' '--x=1'"#);
     }
 }

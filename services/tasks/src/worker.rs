@@ -335,7 +335,7 @@ impl Worker {
             self.add_report(report);
         }
         self.events
-            .tell("the lease has expired: the tasks run elsewhere, and a new session starts");
+            .publish("the lease has expired: the tasks run elsewhere, and a new session starts");
         self.unacknowledged.clear();
         self.ended_sessions.push(std::mem::replace(&mut self.session, chassis::secret()));
         self.write_session();

@@ -44,9 +44,9 @@ pub static WORKLOAD: Workload = Workload {
     about: "Clients submit tasks and wait for them. In the end, the state of each task is read.",
     client: |client| Box::pin(submit(client)),
     finish: Some(|client| Box::pin(read_all(client))),
-    judge: |history| vec![check_ends_once(history), check_no_overlap(history)],
-    faults: NemesisConfig {
-        at_once: |nodes| nodes / 2,
+    check: |history| vec![check_ends_once(history), check_no_overlap(history)],
+    nemesis: NemesisConfig {
+        max_faulty: |nodes| nodes / 2,
         // A master.
         is_target: |view| view["queue"].is_object(),
         ..NemesisConfig::of_processes("tasks")
@@ -84,10 +84,10 @@ async fn submit(mut client: Client) -> Result<(), Failure> {
                 continue;
             }
         };
-        call.answered(json!({ "id": id }));
+        call.succeeded(json!({ "id": id }));
         let call = client.begin("wait", json!({ "id": id }));
         match timeout(client.deadline(), wait_until_finished(&tasks, id)).await {
-            Ok(Ok(task)) if task.state.is_final() => call.answered(task_json(&task)),
+            Ok(Ok(task)) if task.state.is_final() => call.succeeded(task_json(&task)),
             Ok(Err(error)) => call.failed(error),
             Ok(Ok(_)) | Err(_) => call.failed("it has not ended in time"),
         }
@@ -125,7 +125,7 @@ async fn read_all(client: Client) -> Result<(), Failure> {
         }
         if all.iter().all(|(state, _)| state.is_final()) || until <= Instant::now() {
             for (_, task) in all {
-                client.begin("read", json!({ "id": task["id"] })).answered(task);
+                client.begin("read", json!({ "id": task["id"] })).succeeded(task);
             }
             return Ok(());
         }
@@ -145,19 +145,19 @@ fn submitted(history: &History, name: &str) -> Option<usize> {
 fn check_ends_once(history: &History) -> CheckResult {
     let (mut last, mut names) = (BTreeMap::new(), BTreeMap::new());
     let mut twice = None;
-    for (index, _, task) in history.answered("read") {
+    for (index, _, task) in history.succeeded("read") {
         last.insert(task["id"].as_i64(), (index, task));
         let name = name(task);
         if let Some(other) = names.insert(name, index) {
             twice.get_or_insert_with(|| {
                 let reason = format!("task {name} was submitted once, and exists twice");
                 let calls = submitted(history, name).into_iter().chain([other, index]).collect();
-                Violation { reason, calls }
+                Violation { reason, operations: calls }
             });
         }
     }
-    let submitted = history.answered("submit").find_map(|(index, call, response)| {
-        let violation = |reason, calls| Some(Violation { reason, calls });
+    let submitted = history.succeeded("submit").find_map(|(index, call, response)| {
+        let violation = |reason, calls| Some(Violation { reason, operations: calls });
         let (id, name) = (response["id"].as_i64(), name(&call.input));
         let Some((read, task)) = last.get(&id).filter(|(_, task)| self::name(task) == name) else {
             return violation(format!("task {name} was accepted, and is gone"), vec![index]);
@@ -168,10 +168,10 @@ fn check_ends_once(history: &History) -> CheckResult {
         if has_succeeded { None } else { violation(reason, vec![index, *read]) }
     });
     let ended = || {
-        history.answered("wait").find_map(|(index, _, before)| {
+        history.succeeded("wait").find_map(|(index, _, before)| {
             let (read, after) = last.get(&before["id"].as_i64())?;
             let reason = format!("task {} had ended, and ended again", name(before));
-            (before != *after).then(|| Violation { reason, calls: vec![index, *read] })
+            (before != *after).then(|| Violation { reason, operations: vec![index, *read] })
         })
     };
     let title = "Every accepted task succeeds, and ends once";
@@ -180,12 +180,15 @@ fn check_ends_once(history: &History) -> CheckResult {
 }
 
 fn check_no_overlap(history: &History) -> CheckResult {
-    let read: Vec<_> = history.answered("read").collect();
+    let read: Vec<_> = history.succeeded("read").collect();
     let overlap = read.iter().find(|(_, _, task)| task["exit_code"] == OVERLAP_EXIT_CODE);
     let violation = overlap.map(|(index, _, task)| {
         let name = name(task);
         let reason = format!("an attempt of task {name} started before the previous one had ended");
-        Violation { reason, calls: submitted(history, name).into_iter().chain([*index]).collect() }
+        Violation {
+            reason,
+            operations: submitted(history, name).into_iter().chain([*index]).collect(),
+        }
     });
     let title = "No two attempts of a task run at the same time";
     CheckResult::new("tasks/one-attempt", title, read.len(), violation)

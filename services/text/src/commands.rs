@@ -1,7 +1,7 @@
 //! The commands `ensemble text …`. The terminal, the shell and the console share them.
 
 use clap::Parser;
-use command::bytes::shown;
+use command::bytes::escape;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
 
@@ -63,16 +63,16 @@ impl Run for Text {
             }
             Self::Split { delimiter, text } => {
                 let parts = client.split(&text.join(" "), &delimiter).await?;
-                let line = |part: &String| format!("\nparts: \"{}\"", shown(part.as_bytes()));
+                let line = |part: &String| format!("\nparts: \"{}\"", escape(part.as_bytes()));
                 let (number, lines) = (parts.len(), parts.iter().map(line).collect::<String>());
                 let json = json!({ "number": number, "parts": parts });
-                session.answer(format!("number: {number}{lines}"), json).await;
+                session.respond(format!("number: {number}{lines}"), json).await;
             }
             Self::Isprime { numbers } => {
                 let results = client.are_prime(&numbers).await?;
                 for (number, is_prime) in numbers.into_iter().zip(results) {
                     let text = format!("{number} {} prime", if is_prime { "is" } else { "is not" });
-                    session.answer(text, json!({ "number": number, "is_prime": is_prime })).await;
+                    session.respond(text, json!({ "number": number, "is_prime": is_prime })).await;
                 }
             }
             Self::Check(check) => check.run(session, &PANEL).await?,

@@ -20,8 +20,8 @@ pub static WORKLOAD: Workload = Workload {
     about: "Clients reverse and split texts, and test numbers for primality.",
     client: |client| Box::pin(run_client(client)),
     finish: None,
-    judge: check_history,
-    faults: NemesisConfig::of_processes("text"),
+    check: check_history,
+    nemesis: NemesisConfig::of_processes("text"),
     bugs: bugs::BUGS,
 };
 
@@ -68,7 +68,7 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
             _ => servers.are_prime(&numbers(&input)).await.map(Value::from),
         };
         match response {
-            Ok(response) => call.answered(response),
+            Ok(response) => call.succeeded(response),
             // Requests have no side effects, so the outcome is never unknown.
             Err(error) => call.failed(error),
         }

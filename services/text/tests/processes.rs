@@ -97,7 +97,7 @@ async fn commands_print_the_output_of_the_course_document() {
     assert_eq!(shell.succeed("split -d , a,,b").await.text, PARTS);
     assert_eq!(shell.succeed("isprime 2 10").await.text, "2 is prime\n10 is not prime\n");
     let checked = shell.succeed("check --during 0.5").await;
-    assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+    assert_eq!(checked.json[0][0]["passed"], true, "{checked:?}");
 }
 
 /// A student's server. It has only the compat services, and responds to only two numbers of a

@@ -2,7 +2,7 @@
 
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
-import { cut, some } from "/page/format.js";
+import { truncate, some } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { list, number, record, text } from "/page/values.js";
@@ -15,7 +15,7 @@ export class Drawing {
     this.nodes = svg("g");
     this.marker = svg("circle");
     this.fencingToken = svg("text.big-under", { "text-anchor": "middle", dy: "0.35em" });
-    this.lock = svg("text.token-role", { "text-anchor": "middle" });
+    this.lock = svg("text.glyph-role", { "text-anchor": "middle" });
     this.picture = svg(
       "svg.picture#token-ring",
       { role: "group", "aria-label": "The ring and its token: arrow keys walk among the nodes" },
@@ -23,7 +23,7 @@ export class Drawing {
       this.fencingToken,
       this.lock,
       this.nodes,
-      svg("g.flight-answer", this.marker),
+      svg("g.flight-response", this.marker),
       this.flights.layer,
     );
     this.element = element("div.frame", this.picture);
@@ -81,14 +81,17 @@ export class Drawing {
     setText(this.fencingToken, newest);
     const lock = record(holder?.view.lock);
     const label = text(lock.label);
-    setText(this.lock, lock.fencing_token ? cut(`locked${label ? `: ${label}` : ""}`, 40) : "free");
+    setText(
+      this.lock,
+      lock.fencing_token ? truncate(`locked${label ? `: ${label}` : ""}`, 40) : "free",
+    );
     set(this.marker, { visibility: holder ? "visible" : "hidden" });
     if (!holder) return;
     const size = unit();
     const spot = { x: holder.spot.x + size * 1.6, y: holder.spot.y - size * 1.6 };
     set(this.marker, { cx: spot.x, cy: spot.y });
     if (this.spot && !jumped && this.holder !== holder.node.key) {
-      this.flights.launch({ from: this.spot, to: spot, kind: "answer", lasts: 250 });
+      this.flights.launch({ from: this.spot, to: spot, kind: "response", lasts: 250 });
     }
     Object.assign(this, { spot, holder: holder.node.key });
   }

@@ -43,7 +43,7 @@ impl Checks for LockChecks {
             let before = before.filter(|before| fencing_token < *before);
             let violation = before
                 .map(|before| format!("{key}: {before}, then {fencing_token} at {}", clock(at)));
-            self.monotonic.judge(at, violation);
+            self.monotonic.check(at, violation);
         }
         if let Some(fencing_token) =
             view.get("lock").and_then(|lock: &Value| field(lock, "fencing_token"))
@@ -53,7 +53,7 @@ impl Checks for LockChecks {
                 self.locks.insert(fencing_token, user.clone()).filter(|other| *other != user);
             let violation =
                 other.map(|(other, _)| format!("{fencing_token}: at {other} and at {key}"));
-            self.unique.judge(at, violation);
+            self.unique.check(at, violation);
             if self.locks.len() > MAX_LOCKS {
                 self.locks.pop_first();
             }
@@ -76,7 +76,7 @@ impl Checks for LockChecks {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use testing::checks::{Actor, Stage};
+    use testing::checks::{CheckHarness, ObservedNode};
 
     use super::*;
 
@@ -87,27 +87,30 @@ mod tests {
 
     #[test]
     fn fencing_token_used_by_two_nodes_is_a_violation() {
-        let mut stage = Stage::new(LockChecks::default());
-        stage.see(&Actor::new("tokenring/l1", view(5, None)));
+        let mut stage = CheckHarness::new(LockChecks::default());
+        stage.observe(&ObservedNode::new("tokenring/l1", view(5, None)));
         stage.assert_inconclusive("tokenring/unique");
-        stage.see(&Actor::new("tokenring/l1", view(6, Some(6))));
-        stage.see(&Actor::new("tokenring/l2", view(8, Some(8))));
-        stage.see(&Actor::new("tokenring/l2", view(8, Some(8))));
+        stage.observe(&ObservedNode::new("tokenring/l1", view(6, Some(6))));
+        stage.observe(&ObservedNode::new("tokenring/l2", view(8, Some(8))));
+        stage.observe(&ObservedNode::new("tokenring/l2", view(8, Some(8))));
         stage.assert_passed("tokenring/unique");
-        stage.see(&Actor::new("tokenring/l3", view(8, Some(8))));
+        stage.observe(&ObservedNode::new("tokenring/l3", view(8, Some(8))));
         stage.assert_failed("tokenring/unique", &["8: at tokenring/l2 and at tokenring/l3"]);
     }
 
     #[test]
     fn decreasing_fencing_token_is_a_violation_unless_the_node_was_restarted() {
-        let mut stage = Stage::new(LockChecks::default());
-        stage.see(&Actor::new("tokenring/l1", view(7, None)));
-        let restarted = Actor::new("tokenring/l1", view(6, None));
-        stage.see(&Actor { started: restarted.started.map(|at| at + 1), ..restarted.clone() });
-        stage.assert_passed("tokenring/monotonic");
-        stage.see(&Actor {
+        let mut stage = CheckHarness::new(LockChecks::default());
+        stage.observe(&ObservedNode::new("tokenring/l1", view(7, None)));
+        let restarted = ObservedNode::new("tokenring/l1", view(6, None));
+        stage.observe(&ObservedNode {
             started: restarted.started.map(|at| at + 1),
-            ..Actor::new("tokenring/l1", view(5, None))
+            ..restarted.clone()
+        });
+        stage.assert_passed("tokenring/monotonic");
+        stage.observe(&ObservedNode {
+            started: restarted.started.map(|at| at + 1),
+            ..ObservedNode::new("tokenring/l1", view(5, None))
         });
         stage.assert_failed("tokenring/monotonic", &["6, then 5"]);
     }

@@ -20,7 +20,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::client::channel::{Channel, Connector, Loss, loss, reason};
+use chassis::client::channel::{Channel, Connector, TransportError, reason, transport_error};
 use chassis::client::{AnyNode, CallError, request};
 use chassis::telemetry::Span;
 use proto::ensemble::tokenring::v1 as pb;
@@ -186,7 +186,7 @@ impl Guard {
         let lease = Duration::from_millis(lock.lease_ms.into());
         let (sender, lost) = watch::channel(None);
         let renewing = renew_until_lost(client.clone(), fencing_token, lease, sender);
-        let renewal_task = tokio::spawn(Span::quiet().scope(renewing));
+        let renewal_task = tokio::spawn(Span::unsampled().scope(renewing));
         Self { fencing_token, client, renewal_task, lost, is_released: false }
     }
 
@@ -256,10 +256,12 @@ async fn renew_until_lost(
         let renewal = client.renew(request(pb::RenewRequest { fencing_token, wait_ms }, lease));
         match timeout_at(valid_until, renewal).await {
             Ok(Ok(_)) => valid_until = sent + lease,
-            Ok(Err(status)) => match loss(&status) {
+            Ok(Err(status)) => match transport_error(&status) {
                 // The connection failed, but the node may still be running.
-                Some(Loss::Broken | Loss::Late) => sleep(RETRY_DELAY).await,
-                Some(Loss::Unsent) => break format!("its node is gone: {}", reason(&status)),
+                Some(TransportError::Broken | TransportError::TimedOut) => sleep(RETRY_DELAY).await,
+                Some(TransportError::NotSent) => {
+                    break format!("its node is gone: {}", reason(&status));
+                }
                 None => break status.message().to_owned(),
             },
             Err(_) => break format!("its node did not respond for {lease:?}"),

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Parser;
-use command::bytes::shown;
+use command::bytes::escape;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage};
 use serde_json::{Value, json};
 
@@ -82,12 +82,12 @@ impl Run for TokenRing {
                 })?;
                 let fencing_token = guard.fencing_token();
                 guard.unlock().await?;
-                session.answer("unlocked", json!({ "fencing_token": fencing_token })).await;
+                session.respond("unlocked", json!({ "fencing_token": fencing_token })).await;
             }
             Self::Start => {
                 let fencing_token = client.start().await?;
                 let text = format!("there is a token; its fencing token is {fencing_token}");
-                session.answer(text, json!({ "fencing_token": fencing_token })).await;
+                session.respond(text, json!({ "fencing_token": fencing_token })).await;
             }
             Self::Status => status(session).await?,
             Self::Check(check) => check.run(session, &PANEL).await?,
@@ -178,10 +178,10 @@ async fn status(session: &Session) -> Result<(), Failure> {
             if has_token { Cell::painted("here", Colour::Green) } else { "".into() },
             text(&view["fencing_token"]).into(),
             text(&view["waiting"]).into(),
-            Cell::painted(shown(lock.unwrap_or_default().as_bytes()), Colour::Yellow),
+            Cell::painted(escape(lock.unwrap_or_default().as_bytes()), Colour::Yellow),
         ]);
     }
-    session.answer(table, nodes.iter().map(|(_, view)| view).collect::<Vec<_>>()).await;
+    session.respond(table, nodes.iter().map(|(_, view)| view).collect::<Vec<_>>()).await;
     match nodes.iter().any(|(_, view)| view.is_some()) {
         true => Ok(()),
         false => Err(Failure::new("no node responds").unreachable()),

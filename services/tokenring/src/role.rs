@@ -175,6 +175,6 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
             reason = rejected.rejected() => Err(reason),
         }
     };
-    let named = move |name: &str| peers.named(name);
+    let named = move |name: &str| peers.find_node(name);
     chassis.serve_protocol(&name, services, inbox, named, |_| (), driver).await
 }

@@ -88,7 +88,7 @@ impl Service {
         &self,
         request: impl FnOnce(RequestId) -> Request,
     ) -> Result<FencingToken, Status> {
-        let outcome = self.0.requests.ask(request).await.unwrap_or(Err(Error::Stopping));
+        let outcome = self.0.requests.call(request).await.unwrap_or(Err(Error::Stopping));
         outcome.map_err(|error| match error {
             Error::Taken => precondition_failed(TAKEN, "another client holds the lock"),
             Error::NotHeld => {
@@ -127,7 +127,7 @@ impl EffectHandler<TokenRing> for Service {
     fn notify(&mut self, notification: Notification) {
         let event = match notification {
             Notification::Response(request_id, outcome) => {
-                return self.0.requests.settle(request_id, outcome);
+                return self.0.requests.complete(request_id, outcome);
             }
             Notification::Revoked(fencing_token, reason) => {
                 self.0.ended.send_replace(fencing_token);
@@ -158,7 +158,7 @@ impl EffectHandler<TokenRing> for Service {
                 format!("{} is reachable again", self.name(node))
             }
         };
-        self.0.events.tell(&event);
+        self.0.events.publish(&event);
     }
 
     async fn persist(&mut self, records: Vec<u64>) -> anyhow::Result<()> {

@@ -27,14 +27,14 @@ pub static WORKLOAD: Workload = Workload {
             another client holds it.",
     client: |client| Box::pin(lock(client)),
     finish: None,
-    judge: |history| vec![check_unique(history), check_mutual_exclusion(history)],
-    faults: NemesisConfig {
+    check: |history| vec![check_unique(history), check_mutual_exclusion(history)],
+    nemesis: NemesisConfig {
         role: "tokenring-node",
         kinds: FaultKind::ALL,
         // One node alone keeps the lock available.
-        at_once: |nodes| nodes.saturating_sub(1),
+        max_faulty: |nodes| nodes.saturating_sub(1),
         is_target: |view| view["has_token"] == true,
-        repair: Duration::ZERO,
+        recovery_time: Duration::ZERO,
     },
     bugs: bugs::BUGS,
 };
@@ -59,11 +59,11 @@ async fn lock(mut client: Client) -> Result<(), Failure> {
             }
         };
         let fencing_token = guard.fencing_token();
-        call.answered(json!({ "fencing_token": fencing_token }));
+        call.succeeded(json!({ "fencing_token": fencing_token }));
         sleep(client.random.random_range(Duration::ZERO..=MAX_HOLD_TIME)).await;
         let call = client.begin("unlock", json!({ "fencing_token": fencing_token }));
         match guard.unlock().await {
-            Ok(()) => call.answered(json!("released")),
+            Ok(()) => call.succeeded(json!("released")),
             Err(error) => call.unknown(error),
         }
     }
@@ -73,12 +73,12 @@ async fn lock(mut client: Client) -> Result<(), Failure> {
 /// Checks that no two locks have the same fencing token.
 fn check_unique(history: &History) -> CheckResult {
     let (mut users, mut checked, mut violation) = (BTreeMap::new(), 0, None);
-    for (index, _, response) in history.answered("lock") {
+    for (index, _, response) in history.succeeded("lock") {
         checked += 1;
         let fencing_token = response["fencing_token"].as_u64();
         if let Some(other) = users.insert(fencing_token, index) {
             let reason = format!("two locks have the fencing token {}", response["fencing_token"]);
-            violation = violation.or(Some(Violation { reason, calls: vec![other, index] }));
+            violation = violation.or(Some(Violation { reason, operations: vec![other, index] }));
         }
     }
     let title = "No fencing token is used for two locks";
@@ -98,11 +98,11 @@ struct HeldLock {
 /// Checks that the locks of one circulating token exclude each other, and that their fencing tokens
 /// increase. Locks of different tokens may overlap, because a token that seems lost is regenerated.
 fn check_mutual_exclusion(history: &History) -> CheckResult {
-    let unlocks = history.answered("unlock");
+    let unlocks = history.succeeded("unlock");
     let unlocks =
         unlocks.map(|(index, call, _)| (call.input["fencing_token"].as_u64(), (index, call)));
     let unlocks: BTreeMap<_, _> = unlocks.collect();
-    let locks = history.answered("lock");
+    let locks = history.succeeded("lock");
     let locks = locks.filter_map(|(index, call, response)| {
         Some((response["fencing_token"].as_u64()?, (index, call)))
     });
@@ -115,7 +115,7 @@ fn check_mutual_exclusion(history: &History) -> CheckResult {
             let reason =
                 format!("lock {fencing_token} was granted before the end of lock {earlier}");
             let calls = latest.calls.into_iter().chain([*index]).collect();
-            violation = Some(Violation { reason, calls });
+            violation = Some(Violation { reason, operations: calls });
             break;
         }
         // A lock that was released was held until then. Others may have been revoked at once.

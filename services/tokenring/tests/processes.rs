@@ -117,7 +117,7 @@ async fn lock_fails_when_no_node_runs() {
     let error = within_deadline(client.expect("an address").lock(&LockOptions::default()))
         .await
         .expect_err("none");
-    assert!(error.to_string().starts_with("no node answers"), "{error}");
+    assert!(error.to_string().starts_with("no node responds"), "{error}");
 }
 
 #[tokio::test]
@@ -131,7 +131,7 @@ async fn nodes_join_and_leave() {
     let guard = ring.client(2).lock(&options()).await.expect("the newcomer gets the token");
     ring.nodes[2].signal(Signal::TERM);
     within_deadline(guard.lost()).await;
-    assert!(ring.nodes[2].ended(DEADLINE).await.success());
+    assert!(ring.nodes[2].wait_for_exit(DEADLINE).await.success());
     ring.client(1).lock(&options()).await.expect("it has handed the token over");
 }
 
@@ -142,7 +142,7 @@ async fn second_node_with_a_name_is_rejected() {
     let address = free_address();
     let machines = format!("l1={address},l2={}", ring.addresses[1]);
     let duplicate = ring.start_node(0, &[("TOKENRING_MACHINES", &machines)]);
-    let log = duplicate.refused(DEADLINE).await;
+    let log = duplicate.expect_failure(DEADLINE).await;
     assert!(log.contains(&format!("l1 at {address} says that it is node 1")), "{log}");
 }
 
@@ -167,7 +167,7 @@ async fn invalid_settings_are_rejected_with_the_reason() {
         ([("TOKENRING_ID", "l9"), ("TOKENRING_MACHINES", "l1=a:1,l2=b:1")], "TOKENRING_ID=l9: "),
         ([("TOKENRING_MACHINES", "l1=a:1"), ("TOKENRING_TOKEN_TIMEOUT_MS", "600")], "three times"),
     ] {
-        let log = ring.start_node(0, &others).refused(DEADLINE).await;
+        let log = ring.start_node(0, &others).expect_failure(DEADLINE).await;
         assert!(log.contains(reason), "{log}");
     }
 }
@@ -177,7 +177,7 @@ async fn next_machine_must_be_the_next_one_that_runs() {
     let mut ring = Ring::start(1);
     ring.client(0).start().await.expect("it runs");
     ring.addresses.extend([free_address(), free_address()]);
-    let log = ring.start_node(1, &[("TOKENRING_NEXT", "l2")]).refused(DEADLINE).await;
+    let log = ring.start_node(1, &[("TOKENRING_NEXT", "l2")]).expect_failure(DEADLINE).await;
     assert!(log.contains("TOKENRING_NEXT=l2: ") && log.contains("first to l1"), "{log}");
     let _skips_l3 = ring.start_node(1, &[("TOKENRING_NEXT", "l1")]);
     ring.client(1).lock(&options()).await.expect("locked");
@@ -245,7 +245,7 @@ async fn commands_lock_run_and_unlock() {
     assert!(locked < fencing_token.trim().parse().expect("a number"));
     other.fail("lock -- no-such-program", 127).await;
     let checked = other.succeed("check --during 1").await;
-    assert_ne!(checked.json[0][0]["holds"], false, "{checked:?}");
+    assert_ne!(checked.json[0][0]["passed"], false, "{checked:?}");
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use chassis::platform::FileExt as _;
-use command::bytes::shown;
+use command::bytes::escape;
 pub use transfer_protocol::View;
 use transfer_protocol::{Action, ClientHello, Notification, Request, ServerHello, Transfer};
 
@@ -89,7 +89,7 @@ impl Client {
         resume: bool,
         on_progress: OnProgress<'_>,
     ) -> anyhow::Result<Summary> {
-        check_name(name).map_err(|reason| anyhow!("`{}`: {reason}", shown(name.as_bytes())))?;
+        check_name(name).map_err(|reason| anyhow!("`{}`: {reason}", escape(name.as_bytes())))?;
         if !has_true_size(&file)? {
             ensure!(!resume, "{name}: a stream cannot be resumed; leave out --resume");
             file = spool(file).with_context(|| name.to_owned())?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use chassis::client::channel::is_address;
 use clap::Parser;
-use command::bytes::shown;
+use command::bytes::escape;
 use command::{Certs, Check, Commands, Failure, Run, Secret, Session, Table, Usage};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -202,14 +202,14 @@ async fn list(session: &Session, location: &str, key: Option<Secret>) -> Result<
     let entries = tokio::task::spawn_blocking(move || client.list(&name)).await??;
     let mut table = Table::new(["NAME", "SIZE"]);
     for entry in &entries {
-        let name = shown(entry.name.as_bytes());
+        let name = escape(entry.name.as_bytes());
         table.row(match entry.kind {
             Kind::File => [name.into(), size(entry.size).into()],
             Kind::Directory => [format!("{name}/").into(), "directory".into()],
             Kind::Other => [name.into(), "cannot be received".into()],
         });
     }
-    session.answer(table, entries).await;
+    session.respond(table, entries).await;
     Ok(())
 }
 
@@ -303,7 +303,7 @@ async fn report(
     let count = if files == 1 { String::new() } else { format!("{files} files, ") };
     let text = format!("{done} {name}: {count}{} in {seconds:.1} s, {rate}/s", size(bytes));
     let json = json!({ "name": name, "files": files, "size": bytes, "seconds": seconds });
-    session.answer(text, json).await;
+    session.respond(text, json).await;
     Ok(skipped)
 }
 

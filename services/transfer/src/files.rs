@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use chassis::platform::{
-    DirBuilderExt as _, file_mode, free_space, is_own, open_directory, refuse_links, set_file_mode,
+    DirBuilderExt as _, file_mode, free_space, is_own, no_follow, open_directory, set_file_mode,
 };
 use serde::{Deserialize, Serialize};
 use transfer_protocol::Attributes;
@@ -95,7 +95,7 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     if !path.symlink_metadata()?.is_file() {
         return Err(not_regular());
     }
-    let file = refuse_links(OpenOptions::new().read(true)).open(path)?;
+    let file = no_follow(OpenOptions::new().read(true)).open(path)?;
     if file.metadata()?.is_file() { Ok(file) } else { Err(not_regular()) }
 }
 

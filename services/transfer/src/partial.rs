@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chassis::platform::{
-    FileExt as _, OpenOptionsExt as _, change_stamp, disk_usage, file_mode, is_own, open_directory,
-    refuse_links, replace_file,
+    FileExt as _, OpenOptionsExt as _, change_stamp, disk_usage, file_mode, is_own, no_follow,
+    open_directory, replace_file,
 };
 use transfer_protocol::Attributes;
 
@@ -222,7 +222,7 @@ pub(crate) fn hash(file: &File, size: u64) -> io::Result<blake3::Hash> {
 
 fn options() -> OpenOptions {
     let mut options = OpenOptions::new();
-    refuse_links(options.read(true).write(true));
+    no_follow(options.read(true).write(true));
     options
 }
 

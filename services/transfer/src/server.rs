@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use chassis::Events;
 use chassis::telemetry::Metric;
-use command::bytes::shown;
+use command::bytes::escape;
 use serde::Serialize;
 use transfer_protocol::{self as protocol, Notification, Request};
 
@@ -186,7 +186,7 @@ impl Server {
             for (peer, start) in std::mem::take(&mut self.endpoint.dropped) {
                 let reason = match wire::sealed_id(&start) {
                     Some(_) => "it is replayed, or sealed with another TRANSFER_KEY".to_owned(),
-                    None => format!("`{}` is not like `s | 0 | NAME | SIZE`", shown(&start)),
+                    None => format!("`{}` is not like `s | 0 | NAME | SIZE`", escape(&start)),
                 };
                 self.count_dropped(peer, &reason);
             }
@@ -213,7 +213,7 @@ impl Server {
         let count = if self.warning_second == second { self.warning_count } else { 0 };
         if count < MAX_WARNINGS_PER_SECOND {
             (self.warning_second, self.warning_count) = (second, count + 1);
-            self.events.tell(warning);
+            self.events.publish(warning);
         }
     }
 
@@ -222,7 +222,7 @@ impl Server {
         match name {
             "" => "the list of files".to_owned(),
             _ if self.endpoint.shared.key.is_some() => "a file".to_owned(),
-            _ => shown(name.as_bytes()),
+            _ => escape(name.as_bytes()),
         }
     }
 
@@ -284,7 +284,7 @@ impl Server {
                 connection.is_done = true;
                 None
             }
-            Notification::Failed(reason) => Some(shown(reason.as_bytes())),
+            Notification::Failed(reason) => Some(escape(reason.as_bytes())),
         };
         let connection = &self.endpoint.connections[&local_id];
         let is_list = matches!(connection.content, Content::List(..));
@@ -294,11 +294,11 @@ impl Server {
         match failure {
             None if view.is_upload => {
                 self.view.stored += 1;
-                self.events.tell(&format!("stored {name} from {peer}"));
+                self.events.publish(&format!("stored {name} from {peer}"));
             }
             None => {
                 self.view.sent += 1;
-                self.events.tell(&format!("sent {name} to {peer}"));
+                self.events.publish(&format!("sent {name} to {peer}"));
             }
             Some(reason) => {
                 self.warn(&format!("failed {name} with {peer}: {reason}"));

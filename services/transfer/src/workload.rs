@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::time::Instant;
 
 use fault_test::{
-    Call, CheckResult, Failure, History, NemesisConfig, Outcome, Violation, Workload,
+    CheckResult, Failure, History, NemesisConfig, Operation, Outcome, Violation, Workload,
 };
 use rand::{Rng as _, RngCore as _};
 use serde_json::json;
@@ -30,8 +30,8 @@ pub static WORKLOAD: Workload = Workload {
     about: "Clients send and receive five files, which they replace again and again.",
     client: |client| Box::pin(put_and_get(client)),
     finish: None,
-    judge: check,
-    faults: NemesisConfig::of_processes("transfer"),
+    check,
+    nemesis: NemesisConfig::of_processes("transfer"),
     bugs: bugs::BUGS,
 };
 
@@ -57,14 +57,14 @@ async fn put_and_get(mut client: fault_test::Client) -> Result<(), Failure> {
             let input = json!({ "file": file, "size": content.len(), "hash": hash });
             let call = client.begin("put", input);
             match tokio::task::spawn_blocking(move || put(&transfer, &name, &content)).await? {
-                Ok(()) => call.answered(hash),
+                Ok(()) => call.succeeded(hash),
                 Err(error) => call.unknown(format!("{error:#}")),
             }
         } else {
             let call = client.begin("get", json!({ "file": file }));
             match tokio::task::spawn_blocking(move || get(&transfer, &name)).await? {
-                Ok(content) => call.answered(hash(&content)),
-                Err(error) if error.to_string().contains("no such file") => call.answered(MISSING),
+                Ok(content) => call.succeeded(hash(&content)),
+                Err(error) if error.to_string().contains("no such file") => call.succeeded(MISSING),
                 Err(error) => call.failed(format!("{error:#}")),
             }
         }
@@ -90,13 +90,13 @@ fn get(transfer: &Client, name: &str) -> anyhow::Result<Vec<u8>> {
     Ok(std::fs::read(directory.path().join(name))?)
 }
 
-fn file(call: &Call) -> &str {
+fn file(call: &Operation) -> &str {
     call.input["file"].as_str().unwrap_or_default()
 }
 
 fn check(history: &History) -> Vec<CheckResult> {
-    let calls = &history.calls;
-    let mut puts: Vec<_> = history.answered("put").map(|(index, ..)| index).collect();
+    let calls = &history.operations;
+    let mut puts: Vec<_> = history.succeeded("put").map(|(index, ..)| index).collect();
     puts.sort_unstable_by_key(|index| calls[*index].ended_us);
     // For each file: the time of each successful put, and the newest put that had succeeded by
     // then.
@@ -110,7 +110,7 @@ fn check(history: &History) -> Vec<CheckResult> {
     let sent =
         history.of("put").map(|(index, put)| ((file(put), put.input["hash"].as_str()), index));
     let sent: BTreeMap<_, _> = sent.collect();
-    let violation = history.answered("get").find_map(|(index, get, hash)| {
+    let violation = history.succeeded("get").find_map(|(index, get, hash)| {
         // The newest file that the server certainly had when this call began.
         let stored = stored.get(file(get)).map_or(&[][..], |stored| stored);
         let known = stored.partition_point(|(ended_us, _)| *ended_us < get.began_us);
@@ -130,7 +130,7 @@ fn check(history: &History) -> Vec<CheckResult> {
                 ("no client has sent this content", newest.or(last).into_iter().collect())
             }
             (Some(source), Some(newest))
-                if calls[source].answer().is_some()
+                if calls[source].response().is_some()
                     && calls[source].ended_us < calls[newest].began_us =>
             {
                 ("a newer content was stored", vec![source, newest])
@@ -138,9 +138,9 @@ fn check(history: &History) -> Vec<CheckResult> {
             (Some(_), _) => return None,
         };
         let reason = format!("{}: {reason}", file(get));
-        Some(Violation { reason, calls: [others, vec![index]].concat() })
+        Some(Violation { reason, operations: [others, vec![index]].concat() })
     });
     let title = "A stored file is there, byte for byte, until a newer one replaces it";
-    let checked = history.answered("get").count();
+    let checked = history.succeeded("get").count();
     vec![CheckResult::new("transfer/byte-for-byte", title, checked, violation)]
 }

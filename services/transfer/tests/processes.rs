@@ -515,5 +515,5 @@ async fn commands_find_the_server_that_runs_here() {
     let missing = shell.fail("get three", 1).await;
     assert!(missing.contains("three: no such file"), "{missing}");
     let checked = shell.succeed("check --during 0.5").await;
-    assert_eq!(checked.json[0][0]["holds"], true, "{checked:?}");
+    assert_eq!(checked.json[0][0]["passed"], true, "{checked:?}");
 }

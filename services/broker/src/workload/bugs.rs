@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fault_test::{InjectedBug, Run, cut, simulate_service};
+use fault_test::{InjectedBug, Run, simulate_service, truncate_randomly};
 use rand::Rng as _;
 
 use super::{expected_reply, line, random_request};
@@ -50,7 +50,8 @@ fn run(seed: u64, bug: Option<Bug>) -> Run {
         for (client, input) in (0..).zip(inputs) {
             let peer = if bug == Some(Bug::ForgetEnvelopes) { 3 } else { client };
             let is_truncated = bug == Some(Bug::IgnoreLength);
-            let line = if is_truncated { cut(random, line(input)) } else { line(input) };
+            let line =
+                if is_truncated { truncate_randomly(random, line(input)) } else { line(input) };
             let line = Bytes::copy_from_slice(line.as_bytes());
             queue.request(now, ReturnAddress { peer, envelope: None }, vec![line]);
         }

@@ -14,7 +14,7 @@ use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
-use testing::bench::{load::Tally, peer::ROUTED_ANSWER, rounds::Rounds};
+use testing::bench::{load::Tally, peer::ROUTED_RESPONSE, rounds::Rounds};
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -127,7 +127,7 @@ impl Clients {
             }
             match outcome {
                 Ok(path) => {
-                    tally.answer(received - sent);
+                    tally.record(received - sent);
                     tally.paths.push(path.0);
                 }
                 Err(status) => tally.fail(status).await,
@@ -145,7 +145,7 @@ impl Clients {
                 let request = pb::FindRequest { key, ..pb::FindRequest::default() };
                 let response = self.nodes[node].find(request).await?.into_inner();
                 match response.value {
-                    Some(value) if value == ROUTED_ANSWER.as_bytes() => self.path(response.path),
+                    Some(value) if value == ROUTED_RESPONSE.as_bytes() => self.path(response.path),
                     _ => Err(Status::internal("a key does not have the value that was saved")),
                 }
             }
@@ -154,7 +154,7 @@ impl Clients {
     }
 
     async fn save(&mut self, node: usize, key: Bytes) -> Result<Path, Status> {
-        let value = Bytes::from_static(ROUTED_ANSWER.as_bytes());
+        let value = Bytes::from_static(ROUTED_RESPONSE.as_bytes());
         let request = pb::SaveRequest { key, value, ..pb::SaveRequest::default() };
         let response = self.nodes[node].save(request).await?.into_inner();
         match response.saved {
@@ -172,7 +172,7 @@ impl Clients {
         let hops = nodes.iter().map(usize::to_string).collect();
         let request = compat::Request { payload, hops };
         let response = self.relays[first].forward(request).await?.into_inner();
-        match response.result == ROUTED_ANSWER && response.hops.len() == path.len() {
+        match response.result == ROUTED_RESPONSE && response.hops.len() == path.len() {
             true => Ok(path),
             false => Err(Status::internal("the relay did not follow the path")),
         }
@@ -202,7 +202,7 @@ impl Clients {
                 for (number, key) in keys.iter().enumerate().skip(filler).step_by(FILLERS) {
                     let sent = Instant::now();
                     match clients.save(number % NODES, key.clone()).await {
-                        Ok(_) => tally.answer(sent.elapsed()),
+                        Ok(_) => tally.record(sent.elapsed()),
                         Err(status) => tally.fail(status).await,
                     }
                 }

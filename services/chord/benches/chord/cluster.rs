@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use anyhow::ensure;
-use testing::bench::peer::Peer;
+use testing::bench::peer::PeerServer;
 use testing::bench::process::{POLL_INTERVAL, Process, free_addresses};
 use testing::commands::Shell;
 
@@ -52,7 +52,7 @@ impl Cluster {
         for address in addresses {
             // Its name is its address, as in the paths of our nodes.
             let (name, next) = (address.to_string(), addresses.into());
-            let mut process = Peer::Relay { name, address, next, routed: true }.start()?;
+            let mut process = PeerServer::Relay { name, address, next, routed: true }.start()?;
             process.listening(address).await?;
             cluster.processes.push(process);
         }

@@ -43,7 +43,7 @@ fn section(clients: usize, ours: &Rounds, peer: &Rounds) -> Section {
     let title =
         format!("find a value of 64 bytes through a random node of six, clients: {clients}");
     let mut section = Section::new(title, "a bare tonic relay with the same paths");
-    section.add(ours.beside(peer, "finds").goal(GOAL));
+    section.add(ours.compare_with(peer, "finds").goal(GOAL));
     let (sum, peer_sum) = (ours.sum(), peer.sum());
     let quantiles = PERCENTILES.map(|(_, quantile)| quantile);
     let latencies = sum.latency_ms(quantiles).into_iter().zip(peer_sum.latency_ms(quantiles));

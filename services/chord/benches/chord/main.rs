@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use testing::bench::{self, Options, peer::Peer};
+use testing::bench::{self, Options, peer::PeerServer};
 
 /// Measure the hash ring, and print each figure beside that of a peer
 ///
@@ -23,7 +23,7 @@ struct Cli {
     #[command(flatten)]
     options: Options<Part>,
     #[command(subcommand)]
-    peer: Option<Peer>,
+    peer: Option<PeerServer>,
 }
 
 /// What can be measured.

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use testing::checks::{Actor, Stage};
+use testing::checks::{CheckHarness, ObservedNode};
 
 use super::ChordChecks;
 
@@ -17,7 +17,7 @@ fn peers(ids: &[u64]) -> Value {
     ids.iter().map(|id| peer(*id)).collect()
 }
 
-fn ring(ids: &[u64], bits: u32) -> Vec<Actor> {
+fn ring(ids: &[u64], bits: u32) -> Vec<ObservedNode> {
     let count = ids.len();
     let node = |(index, id): (usize, &u64)| {
         let next = |steps: usize| ids[(index + steps) % count];
@@ -31,42 +31,42 @@ fn ring(ids: &[u64], bits: u32) -> Vec<Actor> {
             "keys": 0, "replica_keys": 0, "bytes": 0, "bytes_limit": 1, "pending_writes": 0,
             "lookups": 0, "member_count": count, "on_ring": true, "suspected": [],
             "totals": {"completed": 0}});
-        Actor::new(&format!("chord/{id}"), view)
+        ObservedNode::new(&format!("chord/{id}"), view)
     };
     // The registry shows no view.
-    let registry = Actor { view: None, ..Actor::new("chord/registry", json!(null)) };
+    let registry = ObservedNode { view: None, ..ObservedNode::new("chord/registry", json!(null)) };
     ids.iter().enumerate().map(node).chain([registry]).collect()
 }
 
-fn view(ring: &mut [Actor], id: u64) -> &mut Value {
+fn view(ring: &mut [ObservedNode], id: u64) -> &mut Value {
     let key = format!("chord/{id}");
     let actor = ring.iter_mut().find(|actor| actor.key == key).expect("it is there");
     actor.view.as_mut().expect("it has one")
 }
 
 /// Every node shows a new view, 150 ms apart.
-fn publish_views(stage: &mut Stage, ring: &mut [Actor]) {
+fn publish_views(stage: &mut CheckHarness, ring: &mut [ObservedNode]) {
     for actor in ring {
         if let Some(view) = &mut actor.view {
             view["totals"]["completed"] = stage.at.into();
         }
-        stage.see(actor);
-        stage.pass(150);
+        stage.observe(actor);
+        stage.advance(150);
     }
 }
 
-fn wait_until_stable(stage: &mut Stage, ring: &mut [Actor]) {
+fn wait_until_stable(stage: &mut CheckHarness, ring: &mut [ObservedNode]) {
     publish_views(stage, ring);
-    stage.pass(40_000);
+    stage.advance(40_000);
     publish_views(stage, ring);
-    stage.pass(40_000);
+    stage.advance(40_000);
     publish_views(stage, ring);
-    stage.pass(2_000);
+    stage.advance(2_000);
 }
 
 /// A ring that is stable.
-fn stable_ring(ids: &[u64], bits: u32) -> (Stage, Vec<Actor>) {
-    let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(ids, bits));
+fn stable_ring(ids: &[u64], bits: u32) -> (CheckHarness, Vec<ObservedNode>) {
+    let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(ids, bits));
     wait_until_stable(&mut stage, &mut ring);
     (stage, ring)
 }
@@ -104,7 +104,7 @@ fn wrong_interval_is_reported_at_once() {
         ("ready", json!({"after": 2, "to": 24}), "24 is responsible for (2, 24], not (16, 24]"),
         ("phase", json!("leaving"), "24 serves keys, but is not a member"),
     ] {
-        let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS, 5));
+        let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
         view(&mut ring, 24)[field] = value;
         publish_views(&mut stage, &mut ring);
         stage.assert_failed("chord/own-interval", &[evidence]);
@@ -113,10 +113,10 @@ fn wrong_interval_is_reported_at_once() {
 
 #[test]
 fn changing_ring_is_not_checked() {
-    let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS, 5));
+    let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
     view(&mut ring, 24)["successors"] = peers(&[26]);
     publish_views(&mut stage, &mut ring);
-    stage.pass(50_000);
+    stage.advance(50_000);
     publish_views(&mut stage, &mut ring);
     stage.assert_inconclusive("chord/one-ring");
     // A change of the wall clock does not count.
@@ -132,7 +132,7 @@ fn node_may_be_not_ready_while_keys_arrive() {
     for replica_keys in 0..20 {
         view(&mut ring, 26)["replica_keys"] = replica_keys.into();
         publish_views(&mut stage, &mut ring);
-        stage.pass(8_000);
+        stage.advance(8_000);
     }
     stage.assert_none_failed();
     wait_until_stable(&mut stage, &mut ring);
@@ -152,7 +152,7 @@ fn suspended_member_is_no_violation() {
     let stopped = ring.remove(3);
     for _ in 0..3 {
         wait_until_stable(&mut stage, &mut ring);
-        stage.see(&stopped);
+        stage.observe(&stopped);
     }
     stage.assert_none_failed();
 }
@@ -162,7 +162,7 @@ fn crash_and_repair_are_no_violation() {
     let (mut stage, mut ring) = stable_ring(&IDS, 5);
     let mut dead = ring.remove(3);
     dead.reachable = false;
-    stage.see(&dead);
+    stage.observe(&dead);
     // While other nodes still name it, the ring is not checked.
     wait_until_stable(&mut stage, &mut ring);
     let checked = stage.guarantee("chord/one-ring").checked;
@@ -176,7 +176,7 @@ fn crash_and_repair_are_no_violation() {
 #[test]
 fn ring_is_not_checked_while_a_node_joins_or_leaves() {
     for phase in ["joining", "leaving"] {
-        let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS[..5], 5));
+        let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS[..5], 5));
         view(&mut ring, 26)["ready"] = json!(null);
         let mut new = super::tests::ring(&IDS, 5).remove(5);
         let value = new.view.as_mut().expect("it has one");
@@ -209,10 +209,10 @@ fn partitioned_rings_are_no_violation() {
 
 #[test]
 fn ring_with_a_fault_or_an_unobserved_node_is_not_checked() {
-    let changes: [fn(&mut Vec<Actor>); 2] =
+    let changes: [fn(&mut Vec<ObservedNode>); 2] =
         [|ring| ring[0].faulty = true, |ring| drop(ring.remove(1))];
     for change in changes {
-        let (mut stage, mut ring) = (Stage::new(ChordChecks::default()), ring(&IDS, 5));
+        let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
         change(&mut ring);
         wait_until_stable(&mut stage, &mut ring);
         stage.assert_inconclusive("chord/one-ring");

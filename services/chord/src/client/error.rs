@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chassis::client::channel::{Loss, loss, reason};
+use chassis::client::channel::{TransportError, reason, transport_error};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -41,10 +41,10 @@ impl Error {
     /// The error of an attempt at this address.
     pub(super) fn of(status: &Status, address: &str, is_read: bool) -> Self {
         let reason = format!("{address}: {}", reason(status));
-        match loss(status) {
-            Some(Loss::Unsent) => return Self::Unavailable(reason),
-            Some(Loss::Broken) => return Self::no_response(reason, is_read),
-            Some(Loss::Late) => {
+        match transport_error(status) {
+            Some(TransportError::NotSent) => return Self::Unavailable(reason),
+            Some(TransportError::Broken) => return Self::no_response(reason, is_read),
+            Some(TransportError::TimedOut) => {
                 return Self::no_response(format!("{address}: no response in time"), is_read);
             }
             None => (),

@@ -41,7 +41,7 @@ impl Arguments {
             let guarantees =
                 RingSnapshot::take(context).await.map(|snapshot| self.guarantees(&snapshot));
             let all_passed =
-                guarantees.iter().flatten().all(|guarantee| guarantee.holds == Some(true));
+                guarantees.iter().flatten().all(|guarantee| guarantee.passed == Some(true));
             if (guarantees.is_ok() && all_passed) || end <= Instant::now() + POLL_INTERVAL {
                 return command::report(context.session, &guarantees?).await;
             }
@@ -56,7 +56,7 @@ impl Arguments {
         let invariants = Invariants::new(id_space, members.clone().map(|state| member(state)));
         let check = |id, title, evidence: Vec<String>| {
             let mut verdict = Verdict::new(id, title);
-            verdict.judge(command::watch::now(), evidence);
+            verdict.check(command::watch::now(), evidence);
             verdict.guarantee()
         };
         let mut one_ring = invariants.one_ring();

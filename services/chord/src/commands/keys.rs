@@ -1,7 +1,7 @@
 //! `ensemble chord save`, `find`, `remove`, `locate` and `list`.
 
 use chord_protocol::{Hop, Mode, Reason, VALUE_LIMIT};
-use command::bytes::{put, shown};
+use command::bytes::{escape, put};
 use command::{Cell, Colour, Failure, File, Table};
 use serde_json::{Map, Value, json};
 
@@ -112,13 +112,13 @@ impl Save {
         }
         let saved = context.client.save(&key, &value, self.overwrite, mode(self.path)).await;
         let saved = saved.map_err(explain(&format!("save {}", self.key)))?;
-        let (name, node) = (shown(&key), saved.owner.id);
+        let (name, node) = (escape(&key), saved.owner.id);
         let text = match saved.outcome {
             true => format!("True, {name} is saved in node {node}"),
             false => format!("False, {name} is already exist in node {node}"),
         };
         let text = text + &path(&saved, self.path);
-        context.session.answer(text, object(Some(saved.outcome), Some(&key), &saved)).await;
+        context.session.respond(text, object(Some(saved.outcome), Some(&key), &saved)).await;
         require(saved.outcome)
     }
 }
@@ -128,19 +128,19 @@ impl Find {
         let key = context.session.bytes(&self.key)?;
         let found = context.client.find(&key, mode(self.path)).await;
         let found = found.map_err(explain(&format!("find {}", self.key)))?;
-        let (name, node) = (shown(&key), found.owner.id);
+        let (name, node) = (escape(&key), found.owner.id);
         let mut json = object(Some(found.outcome.is_some()), Some(&key), &found);
         let text = match &found.outcome {
             Some(value) => {
                 put(&mut json, "value", value);
-                format!("True, {name} is saved in node {node}\n{}", shown(value))
+                format!("True, {name} is saved in node {node}\n{}", escape(value))
             }
             None => format!("False, {name} does not exist in node {node}"),
         };
         let text = text + &path(&found, self.path);
         let is_found = found.outcome.is_some();
         match self.path {
-            true => context.session.answer(text, json).await,
+            true => context.session.respond(text, json).await,
             false => context.session.value(found.outcome.unwrap_or_default(), text, json).await,
         }
         require(is_found)
@@ -152,13 +152,13 @@ impl Remove {
         let key = context.session.bytes(&self.key)?;
         let removed = context.client.remove(&key, mode(self.path)).await;
         let removed = removed.map_err(explain(&format!("remove {}", self.key)))?;
-        let (name, node) = (shown(&key), removed.owner.id);
+        let (name, node) = (escape(&key), removed.owner.id);
         let text = match removed.outcome {
             true => format!("True, {name} is removed from node {node}"),
             false => format!("False, {name} does not exist in node {node}"),
         };
         let text = text + &path(&removed, self.path);
-        context.session.answer(text, object(Some(removed.outcome), Some(&key), &removed)).await;
+        context.session.respond(text, object(Some(removed.outcome), Some(&key), &removed)).await;
         require(removed.outcome)
     }
 }
@@ -173,11 +173,11 @@ impl Locate {
         let located = context.client.locate(target, mode(self.path)).await;
         let subject = self.key.clone().unwrap_or_else(|| self.id.unwrap_or_default().to_string());
         let located = located.map_err(explain(&format!("locate {subject}")))?;
-        let name = key.as_ref().map(|key| format!(", key {}", shown(key))).unwrap_or_default();
+        let name = key.as_ref().map(|key| format!(", key {}", escape(key))).unwrap_or_default();
         let (node, id) = (&located.owner, located.id);
         let text = format!("Node {} at {} is responsible for {id}{name}", node.id, node.address);
         let text = text + &path(&located, self.path);
-        context.session.answer(text, object(None, key.as_deref(), &located)).await;
+        context.session.respond(text, object(None, key.as_deref(), &located)).await;
         Ok(())
     }
 }
@@ -194,7 +194,7 @@ impl List {
                 let mut json = Map::new();
                 put(&mut json, "key", key);
                 json.insert("id".into(), id.0.into());
-                context.session.answer(shown(key), json).await;
+                context.session.respond(escape(key), json).await;
             }
             left = left.saturating_sub(page.keys.len() as u64);
             after = page.next;

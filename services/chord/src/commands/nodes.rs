@@ -62,7 +62,7 @@ impl Info {
 
 async fn list(nodes: &[Peer], context: &Context<'_>) -> Result<(), Failure> {
     for node in nodes {
-        context.session.answer(line(node), node).await;
+        context.session.respond(line(node), node).await;
     }
     Ok(())
 }
@@ -91,7 +91,7 @@ impl Fingers {
             let ids = format!("[{}, {})", begin(run.index), begin(end));
             table.row([fingers.into(), ids.into(), run.peer.id.into(), (&run.peer.address).into()]);
         }
-        context.session.answer(table, &state.fingers).await;
+        context.session.respond(table, &state.fingers).await;
         Ok(())
     }
 }
@@ -105,7 +105,7 @@ impl Quit {
             Some(peer) => format!("{name} has left; node {} has its keys", peer.id),
             None => format!("{name} has left; it was the last node, so its keys are lost"),
         };
-        context.session.answer(text, json!({ "left": name, "successor": successor })).await;
+        context.session.respond(text, json!({ "left": name, "successor": successor })).await;
         Ok(())
     }
 }
@@ -128,6 +128,6 @@ pub(super) async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
     let (node, predecessor) = (line(&state.node), format!("predecessor {predecessor}"));
     let mut lines = vec![format!("node {node}"), predecessor, "finger table:".to_owned()];
     lines.extend(state.fingers.iter().map(|run| line(&run.peer)));
-    context.session.answer(lines.join("\n"), &state).await;
+    context.session.respond(lines.join("\n"), &state).await;
     Ok(())
 }

@@ -49,7 +49,7 @@ impl Arguments {
             Some((_, Err(error))) => text += &format!("\nThe registry: {error}."),
             None => (),
         }
-        context.session.answer(text, json).await;
+        context.session.respond(text, json).await;
         Ok(())
     }
 }

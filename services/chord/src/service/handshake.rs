@@ -31,7 +31,7 @@ impl Hooks<Chord> for LocalNode {
         Ok(())
     }
 
-    fn mistaken(&self, peer: &peers::Peer) -> Option<Request> {
+    fn on_wrong_node(&self, peer: &peers::Peer) -> Option<Request> {
         Some(Request::WrongPeer(Peer { id: peer.id.into(), address: peer.address.as_str().into() }))
     }
 }

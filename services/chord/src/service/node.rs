@@ -45,7 +45,8 @@ impl Service {
         let timeout = left - RESPONSE_MARGIN.min(left / 10);
         let operation = Operation { id, key, action, trace: Span::current().trace() };
         let request = |request_id| Request::Execute(request_id, operation, mode, timeout);
-        let response = tokio::time::timeout(timeout + PROTOCOL_MARGIN, self.0.callers.ask(request));
+        let response =
+            tokio::time::timeout(timeout + PROTOCOL_MARGIN, self.0.callers.call(request));
         let OperationResult { outcome, owner, path } = match response.await {
             Ok(Some(outcome)) => outcome.map_err(error_status)?,
             Ok(None) => return Err(stopping()),

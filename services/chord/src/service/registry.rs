@@ -69,7 +69,7 @@ impl Registry {
         for peer in expired {
             let text =
                 format!("the registration of node {} at {} has expired", peer.id, peer.address);
-            self.0.events.tell(&text);
+            self.0.events.publish(&text);
         }
     }
 
@@ -121,7 +121,7 @@ impl RegistryService for Registry {
         let response = match registered {
             Ok(id) => {
                 if new {
-                    self.0.events.tell(&format!("node {id} registered at {address}"));
+                    self.0.events.publish(&format!("node {id} registered at {address}"));
                 }
                 let lease_ms = if incarnation == 0 { 0 } else { self.0.lease.as_millis() as u64 };
                 pb::RegisterResponse { id: Some(id.0), bits, error: String::new(), lease_ms }
@@ -145,7 +145,7 @@ impl RegistryService for Registry {
         if !locked(&self.0.table).deregister(Id(id)) {
             return Err(no_node(id));
         }
-        self.0.events.tell(&format!("node {id} has left"));
+        self.0.events.publish(&format!("node {id} has left"));
         Ok(Response::new(pb::DeregisterResponse {}))
     }
 

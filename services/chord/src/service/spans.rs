@@ -47,10 +47,10 @@ impl LookupSpans {
                 return;
             }
         };
-        let span = self.telemetry.span_under(name, SpanKind::Server, *trace);
+        let span = self.telemetry.child_span(name, SpanKind::Server, *trace);
         if !span.is_none() {
             *trace = span.trace();
-            self.spans.hold(key, span);
+            self.spans.insert(key, span);
         }
     }
 

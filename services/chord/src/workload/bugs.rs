@@ -99,7 +99,7 @@ impl<const REPLICAS: usize> Model for RingModel<REPLICAS> {
 
     const NODES: u64 = 5;
     const CRASH_INTERVAL: Duration = Duration::from_secs(1);
-    const REST: Duration = Duration::from_secs(3);
+    const SETTLE_TIME: Duration = Duration::from_secs(3);
 
     fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Chord {
         let config = Config {
@@ -131,7 +131,7 @@ impl<const REPLICAS: usize> Model for RingModel<REPLICAS> {
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
         let Notification::Completed(request_id, outcome) = notification else { return None };
         let outcome = match outcome {
-            Ok(done) => Outcome::Answered(json!({ "saved": done.outcome == ChordOutcome::Saved })),
+            Ok(done) => Outcome::Succeeded(json!({ "saved": done.outcome == ChordOutcome::Saved })),
             Err(OperationError::Unknown) => Outcome::Unknown("no response in time".to_owned()),
             Err(error) => Outcome::Failed(format!("{error:?}")),
         };

@@ -2,7 +2,7 @@
 //! unless it is that node after a restart.
 
 use proto::ensemble::chord::v1 as pb;
-use proto::ensemble::peers::v1::Introduction;
+use proto::ensemble::peers::v1::Handshake;
 use testing::peers::rejection;
 use testing::process::{Process, free_address};
 use tonic::Code;
@@ -30,7 +30,7 @@ async fn full_ring_rejects_another_node() {
 #[tokio::test]
 async fn only_one_process_has_an_address() {
     let ring = TestRing::of(8, 2).await;
-    let log = Process::start(NODE, ring.variables(1)).refused(TIMEOUT).await;
+    let log = Process::start(NODE, ring.variables(1)).expect_failure(TIMEOUT).await;
     // A registration would have taken the id from the first process.
     assert!(log.contains("another process uses this port") && !log.contains("registered"), "{log}");
     // On another host, the address may be free.
@@ -50,17 +50,17 @@ async fn false_identity_is_rejected() {
     let with = TestRing::of(8, 2).await;
     for (ring, cluster) in [(&with, "ensemble/8/registry"), (&without, "ensemble/64/sha1")] {
         let (one, two) = (ring.state(1).await.node, ring.state(2).await.node);
-        let node = |node: u64, address: &str| Introduction {
+        let node = |node: u64, address: &str| Handshake {
             system: "chord".into(),
             version: 1,
             cluster: cluster.into(),
             node,
             name: node.to_string(),
             address: address.into(),
-            process: 7,
+            epoch: 7,
             to: one.id.0,
             link: 1,
-            ..Introduction::default()
+            ..Handshake::default()
         };
         // The address of another node with a new id, the id of another node with a new address, and
         // the id of the node itself.

@@ -118,7 +118,7 @@ impl TestRing {
     /// Waits until a node has ended. Returns whether it succeeded, and its log.
     pub(crate) async fn ended(&mut self, number: usize) -> (bool, String) {
         let mut process = self.nodes.remove(&number).expect("it runs");
-        (process.ended(TIMEOUT).await.success(), process.log())
+        (process.wait_for_exit(TIMEOUT).await.success(), process.log())
     }
 
     /// Waits until the log of a node contains this text.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chassis::telemetry::{Span, decode_trace};
 use chord::client::Target;
 use chord_protocol::Mode;
-use testing::collector::{Collector, ReceivedSpan, under};
+use testing::collector::{Collector, ReceivedSpan, children_named};
 
 use crate::ring::{LEASE_MS, TestRing};
 
@@ -16,7 +16,7 @@ const NODES: usize = 7;
 /// The span of a caller, with the ids of its trace and of the span.
 fn caller(number: u8) -> (Span, String, String) {
     let bytes = [&[number; 24][..], &[1]].concat();
-    let span = Span::carried(decode_trace(&bytes).expect("a trace"));
+    let span = Span::from_trace(decode_trace(&bytes).expect("a trace"));
     (span, format!("{number:02x}").repeat(16), format!("{number:02x}").repeat(8))
 }
 
@@ -47,7 +47,7 @@ async fn locate_and_collect(
     let enough = |spans: &[ReceivedSpan]| (spans.len() >= count).then_some(());
     let (_, spans) = collector.until(&trace, enough).await;
     let name = "ensemble.chord.v1.NodeService/Locate";
-    let [entry_span] = under(&spans, &root, name)[..] else { panic!("{spans:#?}") };
+    let [entry_span] = children_named(&spans, &root, name)[..] else { panic!("{spans:#?}") };
     (entry_span.clone(), spans)
 }
 
@@ -62,18 +62,22 @@ async fn lookup_has_a_span_at_every_node() {
     let lookup = (id, Mode::Iterative);
     let (entry_span, spans) = locate_and_collect(&ring, &collector, lookup, 7, path.len()).await;
     assert_eq!(entry_span.node(), path[0]);
-    let steps = under(&spans, &entry_span.id, "chord next hop");
+    let steps = children_named(&spans, &entry_span.id, "chord next hop");
     let steps: BTreeSet<_> = steps.iter().map(|step| step.node()).collect();
     let last = path.len() - 1;
     assert_eq!(steps, path[1..last].iter().map(|id| &**id).collect(), "{spans:#?}");
-    let [end] = under(&spans, &entry_span.id, "chord execute")[..] else { panic!("{spans:#?}") };
+    let [end] = children_named(&spans, &entry_span.id, "chord execute")[..] else {
+        panic!("{spans:#?}")
+    };
     assert_eq!(end.node(), path[last]);
 
     let lookup = (id, Mode::Recursive);
     let (entry_span, spans) = locate_and_collect(&ring, &collector, lookup, 8, path.len()).await;
     let mut before = entry_span.id;
     for node in &path[1..] {
-        let [hop] = under(&spans, &before, "chord route")[..] else { panic!("{spans:#?}") };
+        let [hop] = children_named(&spans, &before, "chord route")[..] else {
+            panic!("{spans:#?}")
+        };
         assert_eq!(hop.node(), node);
         before.clone_from(&hop.id);
     }

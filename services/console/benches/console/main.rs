@@ -26,7 +26,7 @@ const START_DEADLINE: Duration = Duration::from_secs(15);
 /// Measure the console, and print each figure beside its goal
 ///
 /// All processes listen on loopback and end with the benchmark. It fails only when something cannot
-/// be measured, whatever the verdicts.
+/// be measured, not when a goal is missed.
 #[derive(Debug, Parser)]
 struct Cli {
     #[command(flatten)]
@@ -35,11 +35,11 @@ struct Cli {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Sixty calm nodes and one viewer
+    /// Sixty idle nodes and one viewer
     Idle,
-    /// Sixty busy nodes, 10,000 spans a second and one viewer
+    /// Sixty busy nodes, 10,000 spans per second and one viewer
     Load,
-    /// Sixty calm nodes and a thousand viewers
+    /// Sixty idle nodes and a thousand viewers
     Crowd,
 }
 
@@ -95,7 +95,7 @@ async fn observe(part: Part, count: usize, length: Duration) -> anyhow::Result<S
     for (what, unit, value, [idle, load, crowd]) in [
         ("peak memory, resident", "MiB", peak, [Some(30.0), Some(30.0), None]),
         ("memory for each viewer", "KiB", each, [None, None, Some(64.0)]),
-        ("processor time", "% of a core", percent, [Some(5.0), None, None]),
+        ("CPU time", "% of a core", percent, [Some(5.0), None, None]),
         ("age of a change, p50", "ms", median, [None; 3]),
         ("age of a change, p99", "ms", p99, [Some(100.0), Some(100.0), Some(1_000.0)]),
     ] {
@@ -106,7 +106,7 @@ async fn observe(part: Part, count: usize, length: Duration) -> anyhow::Result<S
         };
         let figure = Figure::new(what, unit, value);
         section.add(match goal {
-            Some(most) => figure.goal(Goal::AtMost(most)),
+            Some(max) => figure.goal(Goal::AtMost(max)),
             None => figure,
         });
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use proto::ensemble::observe::v1::observe_service_server::{ObserveService, ObserveServiceServer};
-use proto::ensemble::observe::v1::watch_response::Seen;
+use proto::ensemble::observe::v1::watch_response::Payload;
 use proto::ensemble::observe::v1::{WatchRequest, WatchResponse};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -27,17 +27,17 @@ pub(super) fn now_us() -> u64 {
 struct Node {
     number: u32,
     /// The time between two changes.
-    pause: Duration,
+    interval: Duration,
     started: Instant,
 }
 
 /// Starts nodes at these addresses.
 pub(super) fn start(addresses: &[SocketAddr], are_busy: bool) -> anyhow::Result<()> {
     for (number, address) in (0..).zip(addresses) {
-        // The leader of a calm cluster changes constantly: it reports the silence of the others.
+        // Even an idle leader changes constantly: it reports when it last heard from each follower.
         let is_busy = are_busy || number == 0;
-        let pause = Duration::from_millis(if is_busy { 50 } else { 2_000 });
-        let node = Node { number, pause, started: Instant::now() };
+        let interval = Duration::from_millis(if is_busy { 50 } else { 2_000 });
+        let node = Node { number, interval, started: Instant::now() };
         let incoming = TcpIncoming::bind(*address).with_context(|| address.to_string())?;
         let (_, health) = tonic_health::server::health_reporter();
         let server = Server::builder().add_service(health);
@@ -75,15 +75,15 @@ impl ObserveService for Node {
             sleep(match change {
                 0 => Duration::ZERO,
                 // Nodes change at different times.
-                1 => node.pause * node.number / NODES as u32,
-                _ => node.pause,
+                1 => node.interval * node.number / NODES as u32,
+                _ => node.interval,
             })
             .await;
             Ok(WatchResponse {
                 role: "raft-node".to_owned(),
                 node: node.number.to_string(),
                 since_start_us: node.started.elapsed().as_micros() as u64,
-                seen: Some(Seen::View(node.view(change))),
+                payload: Some(Payload::View(node.view(change))),
             })
         });
         Ok(Response::new(Box::pin(changes)))

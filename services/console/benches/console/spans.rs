@@ -16,7 +16,7 @@ use super::nodes::now_us;
 
 /// The spans of one message, as in common exporters.
 const BATCH: u64 = 500;
-/// 10,000 spans a second.
+/// 10,000 spans per second.
 const MESSAGE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sends spans for a while, and returns their number. All must be accepted.
@@ -26,8 +26,8 @@ pub(super) async fn send(address: SocketAddr, length: Duration) -> anyhow::Resul
     let (end, mut spans) = (Instant::now() + length, 0);
     let mut ticks = tokio::time::interval(MESSAGE_INTERVAL);
     while ticks.tick().await < end {
-        let answer = client.export(message(spans)).await?.into_inner();
-        ensure!(answer.partial_success.is_none(), "spans were rejected: {answer:?}");
+        let response = client.export(message(spans)).await?.into_inner();
+        ensure!(response.partial_success.is_none(), "spans were rejected: {response:?}");
         spans += BATCH;
     }
     Ok(spans)

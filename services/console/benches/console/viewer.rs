@@ -19,11 +19,11 @@ pub(super) struct Viewer(Lines<BufReader<TcpStream>>);
 impl Viewer {
     pub(super) async fn open(page: SocketAddr) -> anyhow::Result<Self> {
         let mut stream = TcpStream::connect(page).await.context("connecting a viewer")?;
-        // The answer to HTTP/1.0 has no chunks.
+        // The response to HTTP/1.0 has no chunks.
         let request = format!("GET /events HTTP/1.0\r\nhost: {page}\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut lines = BufReader::new(stream).lines();
-        let status = timeout(DEADLINE, lines.next_line()).await.context("no answer")??;
+        let status = timeout(DEADLINE, lines.next_line()).await.context("no response")??;
         ensure!(status.as_ref().is_some_and(|it| it.contains(" 200 ")), "a viewer gets {status:?}");
         Ok(Self(lines))
     }

@@ -8,7 +8,7 @@ use command::watch::now;
 use proto::ensemble::faults::v1::SuspendRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
-use proto::ensemble::observe::v1::watch_response::Seen;
+use proto::ensemble::observe::v1::watch_response::Payload;
 use proto::ensemble::observe::v1::{LogLevel, WatchRequest, WatchResponse};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
@@ -98,7 +98,7 @@ impl Watcher {
 
     async fn update_health(&self, change: impl FnOnce(&mut HealthState)) {
         let health = {
-            let mut state = self.state.lock().expect("no holder panics");
+            let mut state = self.state.lock().expect("the lock is not poisoned");
             change(&mut state);
             state.health()
         };
@@ -152,23 +152,25 @@ impl Watcher {
                 is_identified = true;
                 self.identify(&response, channel.clone()).await;
             }
-            let update = match response.seen {
-                Some(Seen::View(view)) if view.len() > VIEW_LIMIT => {
+            let update = match response.payload {
+                Some(Payload::View(view)) if view.len() > VIEW_LIMIT => {
                     let (size, limit) = (view.len() >> 10, VIEW_LIMIT >> 10);
                     Update::Event(format!("its view has {size} KiB; at most {limit} are shown"))
                 }
-                Some(Seen::View(view)) => Update::View(view),
-                Some(Seen::Event(event)) => Update::Event(truncate_text(event, EVENT_LIMIT)),
-                Some(Seen::Traffic(traffic)) => {
+                Some(Payload::View(view)) => Update::View(view),
+                Some(Payload::Event(event)) => Update::Event(truncate_text(event, EVENT_LIMIT)),
+                Some(Payload::Traffic(traffic)) => {
                     Update::Traffic(response.since_start_us, traffic.sent.into_iter().collect())
                 }
-                Some(Seen::Log(line)) => Update::Log(line),
-                Some(Seen::MissedLogs(lines)) => Update::MissedLogs(lines),
-                Some(Seen::Ready(ready)) => {
+                Some(Payload::Log(line)) => Update::Log(line),
+                Some(Payload::MissedLogs(lines)) => Update::MissedLogs(lines),
+                Some(Payload::Ready(ready)) => {
                     self.update_health(|state| state.ready = Some(ready)).await;
                     continue;
                 }
-                Some(Seen::Missed(events)) => Update::Event(format!("{events} events were missed")),
+                Some(Payload::Missed(events)) => {
+                    Update::Event(format!("{events} events were missed"))
+                }
                 None => continue,
             };
             self.report(update).await;
@@ -183,7 +185,7 @@ impl Watcher {
         let started = Some(now().saturating_sub(alive.as_millis() as u64));
         self.report(Update::Identity(Identity { role, name, started })).await;
         self.identified.notify_one();
-        self.report(Update::Faults(has_faults(channel).await)).await;
+        self.report(Update::FaultsEnabled(has_faults(channel).await)).await;
     }
 
     /// Identifies a process without an observe service by its service name, such as
@@ -199,11 +201,11 @@ impl Watcher {
     async fn check(&self, channel: Channel) {
         let mut client = HealthClient::new(channel).max_decoding_message_size(HEALTH_LIMIT);
         let request = HealthCheckRequest { service: String::new() };
-        let Ok(answer) = client.watch(request).await else { return };
-        let mut answers = answer.into_inner();
+        let Ok(response) = client.watch(request).await else { return };
+        let mut responses = response.into_inner();
         self.identified.notified().await;
-        while let Some(Ok(answer)) = answers.next().await {
-            let health = match answer.status() {
+        while let Some(Ok(response)) = responses.next().await {
+            let health = match response.status() {
                 ServingStatus::Serving => Health::Serving,
                 ServingStatus::Unknown
                 | ServingStatus::NotServing
@@ -227,8 +229,8 @@ fn retry_interval(lost: Option<Duration>) -> Duration {
 /// argument.
 async fn has_faults(channel: Channel) -> bool {
     let request = chassis::client::request(SuspendRequest { period_ms: 0 }, TIMEOUT);
-    let answer = FaultServiceClient::new(channel).suspend(request).await;
-    answer.is_err_and(|status| status.code() == Code::InvalidArgument)
+    let response = FaultServiceClient::new(channel).suspend(request).await;
+    response.is_err_and(|status| status.code() == Code::InvalidArgument)
 }
 
 #[cfg(test)]
@@ -272,8 +274,8 @@ mod tests {
             _: Request<WatchRequest>,
         ) -> Result<Response<Self::WatchStream>, Status> {
             let views = [VIEW_LIMIT + 1, MESSAGE_LIMIT].map(|length| {
-                let seen = Some(Seen::View("x".repeat(length)));
-                Ok(WatchResponse { seen, ..WatchResponse::default() })
+                let seen = Some(Payload::View("x".repeat(length)));
+                Ok(WatchResponse { payload: seen, ..WatchResponse::default() })
             });
             Ok(Response::new(tokio_stream::iter(views)))
         }

@@ -111,13 +111,14 @@ fn faults_are_shown_until_they_end_or_the_process_restarts() {
     assert_eq!(faults(&state), json!({ "suspended_until": 3_000 }));
     assert_eq!(frame(&mut state, 3_000)["nodes"][0]["faults"], json!({}));
     state.set_faults(1_000, "raft/1", |faults| {
-        let cut = crate::messages::Cut { peers: vec!["2".into()], direction: Direction::In };
-        faults.cut.push(cut);
+        let partition =
+            crate::messages::Partition { peers: vec!["2".into()], direction: Direction::In };
+        faults.partitions.push(partition);
     });
     // A small difference is clock drift, not a restart.
     state.apply(4_000, &at(1), known("raft-node", "1", 900));
-    let cut = json!({ "cut": [{ "peers": ["2"], "direction": "in" }] });
-    assert_eq!(faults(&state), cut);
+    let partition = json!({ "partitions": [{ "peers": ["2"], "direction": "in" }] });
+    assert_eq!(faults(&state), partition);
     state.apply(9_000, &at(1), known("raft-node", "1", 8_000));
     assert_eq!(faults(&state), json!({}));
 }
@@ -224,9 +225,9 @@ fn traffic_is_shown_until_reports_stop() {
     assert_eq!(frame(&mut state, 6_000)["nodes"][0]["traffic"], Value::Null);
     let million = (0..1_000_000).map(|peer: u32| (peer.to_string(), 1)).collect();
     state.apply(7_000, &at(1), Update::Traffic(9_000_000, million));
-    let refused = frame(&mut state, 7_000);
-    assert_eq!(refused["nodes"], json!([]));
-    assert_eq!(refused["events"][0]["text"], "its traffic is malformed: 1000000 peers");
+    let rejected = frame(&mut state, 7_000);
+    assert_eq!(rejected["nodes"], json!([]));
+    assert_eq!(rejected["events"][0]["text"], "its traffic is malformed: 1000000 peers");
 }
 
 #[test]
@@ -256,16 +257,16 @@ fn clock_set_back_does_not_stop_updates() {
 #[test]
 fn restart_is_detected_after_the_clock_is_set_back() {
     let mut state = ClusterState::new(BYTES);
-    for (met, commits) in [(10_000_000, [7, 8]), (5_000_000, [0, 1])] {
-        state.apply(met, &at(1), known("raft-node", "1", met - 1_000));
-        state.apply(met, &at(1), Update::Health(Health::Serving));
+    for (seen_at, commits) in [(10_000_000, [7, 8]), (5_000_000, [0, 1])] {
+        state.apply(seen_at, &at(1), known("raft-node", "1", seen_at - 1_000));
+        state.apply(seen_at, &at(1), Update::Health(Health::Serving));
         for commit in commits {
             let view = json!({"id": 1, "role": "follower", "term": 5, "leader": 2, "vote": 2,
                 "first": 1, "last": 9, "commit": commit, "applied": commit, "snapshot": 0,
                 "members": []});
-            state.apply(met + 5_000, &at(1), Update::View(view.to_string()));
+            state.apply(seen_at + 5_000, &at(1), Update::View(view.to_string()));
         }
-        state.apply(met + 6_000, &at(1), Update::Health(Health::Unreachable));
+        state.apply(seen_at + 6_000, &at(1), Update::Health(Health::Unreachable));
     }
     let forward = state
         .checkers
@@ -274,7 +275,7 @@ fn restart_is_detected_after_the_clock_is_set_back() {
         .all()
         .into_iter()
         .find(|it| it.id == "raft/monotonic");
-    assert_eq!(forward.expect("a guarantee").holds, Some(true));
+    assert_eq!(forward.expect("a guarantee").passed, Some(true));
 }
 
 #[test]

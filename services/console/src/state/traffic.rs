@@ -29,7 +29,7 @@ pub(super) struct Meter {
 
 impl Meter {
     /// Adds the counts of a node after `alive_us` microseconds of uptime. Returns the rates if they
-    /// differ from `shown`.
+    /// differ from `published`.
     ///
     /// # Errors
     ///
@@ -39,7 +39,7 @@ impl Meter {
         at: u64,
         alive_us: u64,
         sent: BTreeMap<String, u64>,
-        shown: &Rates,
+        published: &Rates,
     ) -> Result<Option<Rates>, String> {
         if sent.len() > PEERS_LIMIT {
             return Err(format!("its traffic is malformed: {} peers", sent.len()));
@@ -63,9 +63,9 @@ impl Meter {
             self.counts.pop_front();
         }
         let rates = self.rates();
-        let peers = rates.keys().chain(shown.keys());
+        let peers = rates.keys().chain(published.keys());
         let differs = peers.into_iter().any(|peer| {
-            let [new, old] = [&rates, shown].map(|rates| rates.get(peer).copied().unwrap_or(0));
+            let [new, old] = [&rates, published].map(|rates| rates.get(peer).copied().unwrap_or(0));
             // A change from or to zero is always reported.
             (new == 0) != (old == 0)
                 || new.abs_diff(old).saturating_mul(CHANGE_PARTS) > old.max(CHANGE_PARTS)
@@ -104,12 +104,12 @@ mod tests {
 
     /// A meter with the rates that it last returned.
     #[derive(Default)]
-    struct Shown {
+    struct Tracker {
         meter: Meter,
         rates: Rates,
     }
 
-    impl Shown {
+    impl Tracker {
         /// Adds counts at this second. Returns whether the rates changed.
         fn update(&mut self, second: f64, sent: &[(&str, u64)]) -> bool {
             let alive_us = (second * 1e6) as u64;
@@ -125,49 +125,50 @@ mod tests {
 
     #[test]
     fn steady_rate_is_reported_once() {
-        let mut shown = Shown::default();
-        assert!(!shown.update(1.0, &[("A", 1_000)]), "a rate needs two counts");
-        assert!(shown.update(2.0, &[("A", 1_020)]));
-        assert_eq!(shown.to("A"), 20);
+        let mut tracker = Tracker::default();
+        assert!(!tracker.update(1.0, &[("A", 1_000)]), "a rate needs two counts");
+        assert!(tracker.update(2.0, &[("A", 1_020)]));
+        assert_eq!(tracker.to("A"), 20);
         for second in 3..60 {
             // Reports are never exactly punctual.
             let (jitter, late) = (second % 3, f64::from(u32::try_from(second % 2).unwrap()) / 50.0);
-            let changed = shown.update(second as f64 + late, &[("A", 980 + 20 * second + jitter)]);
-            assert!(!changed, "second {second}: {:?}", shown.rates);
+            let changed =
+                tracker.update(second as f64 + late, &[("A", 980 + 20 * second + jitter)]);
+            assert!(!changed, "second {second}: {:?}", tracker.rates);
         }
-        assert!(shown.update(61.0, &[("A", 2_400), ("B", 4_000)]), "a new peer");
-        assert!((800..=1_000).contains(&shown.to("B")), "{:?}", shown.rates);
+        assert!(tracker.update(61.0, &[("A", 2_400), ("B", 4_000)]), "a new peer");
+        assert!((800..=1_000).contains(&tracker.to("B")), "{:?}", tracker.rates);
         for second in 62..66 {
-            shown.update(f64::from(second), &[("A", 2_400), ("B", 4_000)]);
+            tracker.update(f64::from(second), &[("A", 2_400), ("B", 4_000)]);
         }
-        assert!(shown.rates.is_empty(), "the rates drop to zero: {:?}", shown.rates);
+        assert!(tracker.rates.is_empty(), "the rates drop to zero: {:?}", tracker.rates);
     }
 
     #[test]
     fn rate_of_rare_messages_does_not_flicker() {
-        let mut shown = Shown::default();
+        let mut tracker = Tracker::default();
         let changed =
-            (1..60_u64).filter(|second| shown.update(*second as f64, &[("A", second / 3)]));
+            (1..60_u64).filter(|second| tracker.update(*second as f64, &[("A", second / 3)]));
         let changed = changed.count();
-        assert_eq!((changed, shown.to("A")), (1, 1));
+        assert_eq!((changed, tracker.to("A")), (1, 1));
     }
 
     #[test]
     fn implausible_counts_are_bounded() {
-        let mut shown = Shown::default();
-        assert!(!shown.update(1.0, &[("A", 0)]));
-        assert!(!shown.update(1.1, &[("A", 100)]), "too soon");
-        assert!(shown.update(2.0, &[("A", u64::MAX)]));
-        assert_eq!(shown.to("A"), MAX_SAFE_INTEGER);
+        let mut tracker = Tracker::default();
+        assert!(!tracker.update(1.0, &[("A", 0)]));
+        assert!(!tracker.update(1.1, &[("A", 100)]), "too soon");
+        assert!(tracker.update(2.0, &[("A", u64::MAX)]));
+        assert_eq!(tracker.to("A"), MAX_SAFE_INTEGER);
         // The process restarts.
-        assert!(shown.update(3.0, &[("A", 5)]));
-        assert!(shown.rates.is_empty());
-        shown.update(0.1, &[("A", 7)]);
-        assert!(shown.update(1.1, &[("A", 8)]));
-        assert_eq!(shown.to("A"), 1);
+        assert!(tracker.update(3.0, &[("A", 5)]));
+        assert!(tracker.rates.is_empty());
+        tracker.update(0.1, &[("A", 7)]);
+        assert!(tracker.update(1.1, &[("A", 8)]));
+        assert_eq!(tracker.to("A"), 1);
         // An impossible uptime.
         for count in [9, 10] {
-            shown.update(f64::INFINITY, &[("A", count)]);
+            tracker.update(f64::INFINITY, &[("A", count)]);
         }
     }
 }

@@ -45,7 +45,7 @@ impl ConsoleSpan {
         if let Some(reason) = error {
             self.span.fail(reason.to_owned());
         }
-        self.span.note(ACTION, command_line.to_owned());
+        self.span.set_attribute(ACTION, command_line.to_owned());
         let status = error
             .map(|reason| Status { message: reason.to_owned(), code: StatusCode::Error.into() });
         let span = otlp::Span {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use chassis::client::channel::{Channel, loss, reason};
+use chassis::client::Backoff;
+use chassis::client::channel::{Channel, reason, transport_error};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -27,9 +28,8 @@ const BYTES_LIMIT: u32 = 4 << 20;
 const MESSAGES_LIMIT: usize = 1024;
 /// How long a message is retried.
 const RETRY_LIMIT: Duration = Duration::from_secs(60);
-/// The shortest and the longest backoff between two attempts.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The delays between two attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
 /// Forwards spans to another collector. Clones share the queue.
@@ -37,7 +37,7 @@ const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
 pub(crate) struct Forwarder {
     queue: mpsc::Sender<QueuedBatch>,
     /// A permit for each byte that can still be queued.
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
     counts: Arc<Counts>,
 }
 
@@ -46,7 +46,7 @@ struct QueuedBatch {
     batch: Batch,
     spans: u64,
     queued_at: Instant,
-    _room: OwnedSemaphorePermit,
+    _capacity: OwnedSemaphorePermit,
 }
 
 /// Counts of spans since the start.
@@ -60,19 +60,21 @@ impl Forwarder {
     /// Starts a task that sends the queue until the process ends.
     pub(crate) fn start(channel: Channel) -> Self {
         let (queue, batches) = mpsc::channel(MESSAGES_LIMIT);
-        let room = Arc::new(Semaphore::new(BYTES_LIMIT as usize));
+        let capacity = Arc::new(Semaphore::new(BYTES_LIMIT as usize));
         let counts = Arc::<Counts>::default();
         tokio::spawn(run(Grpc::new(channel), batches, counts.clone()));
-        Self { queue, room, counts }
+        Self { queue, capacity, counts }
     }
 
     /// Queues a message with this number of spans, or drops it if the queue is full.
     pub(crate) fn forward(&self, batch: Batch, spans: u64) {
         let bytes = u32::try_from(batch.encoded_len()).unwrap_or(u32::MAX);
-        let room = self.room.clone().try_acquire_many_owned(bytes);
-        let is_queued = room.is_ok_and(|room| {
+        let capacity = self.capacity.clone().try_acquire_many_owned(bytes);
+        let is_queued = capacity.is_ok_and(|capacity| {
             let queued_at = Instant::now();
-            self.queue.try_send(QueuedBatch { batch, spans, queued_at, _room: room }).is_ok()
+            self.queue
+                .try_send(QueuedBatch { batch, spans, queued_at, _capacity: capacity })
+                .is_ok()
         });
         if !is_queued {
             self.counts.dropped.fetch_add(spans, Ordering::Relaxed);
@@ -87,7 +89,7 @@ impl Forwarder {
 
     /// Waits until the queue is empty, at most until the timeout.
     pub(crate) async fn finish(&self, timeout: Duration) {
-        if tokio::time::timeout(timeout, self.room.acquire_many(BYTES_LIMIT)).await.is_err() {
+        if tokio::time::timeout(timeout, self.capacity.acquire_many(BYTES_LIMIT)).await.is_err() {
             warn!("stopped before all spans were forwarded; the rest is lost");
         }
     }
@@ -98,7 +100,7 @@ async fn run(
     mut batches: mpsc::Receiver<QueuedBatch>,
     counts: Arc<Counts>,
 ) {
-    let mut backoff = None;
+    let mut backoff = BACKOFF;
     while let Some(batch) = batches.recv().await {
         let accepted = deliver(&mut client, &batch, &mut backoff).await;
         counts.accepted.fetch_add(accepted, Ordering::Relaxed);
@@ -107,15 +109,12 @@ async fn run(
 }
 
 /// Sends a message until it is accepted, rejected or too old. Returns the number of accepted spans.
-async fn deliver(
-    client: &mut Grpc<Channel>,
-    queued: &QueuedBatch,
-    backoff: &mut Option<Duration>,
-) -> u64 {
+async fn deliver(client: &mut Grpc<Channel>, queued: &QueuedBatch, backoff: &mut Backoff) -> u64 {
     loop {
         let status = match send(client, queued.batch.clone()).await {
             Ok(response) => {
-                if backoff.take().is_some() {
+                if backoff.is_active() {
+                    backoff.reset();
                     info!("forwarding spans again");
                 }
                 let rejected = response.partial_success.map_or(0, |partial| partial.rejected_spans);
@@ -123,16 +122,15 @@ async fn deliver(
             }
             Err(status) => status,
         };
-        if backoff.is_none() {
+        if !backoff.is_active() {
             let reason = reason(&status);
             warn!(reason, "cannot forward spans; they wait in a queue until it is full");
         }
-        let next = backoff.map_or(MIN_BACKOFF, |backoff| (2 * backoff).min(MAX_BACKOFF));
-        *backoff = Some(next);
+        let delay = backoff.next_delay();
         if !is_retryable(&status) || queued.queued_at.elapsed() > RETRY_LIMIT {
             return 0;
         }
-        tokio::time::sleep(next).await;
+        tokio::time::sleep(delay).await;
     }
 }
 
@@ -149,7 +147,7 @@ async fn send(
 
 /// Whether to retry, as OTLP defines it. Lost connections are always retried.
 fn is_retryable(status: &Status) -> bool {
-    loss(status).is_some()
+    transport_error(status).is_some()
         || matches!(
             status.code(),
             Code::Cancelled

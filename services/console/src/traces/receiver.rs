@@ -1,5 +1,5 @@
-//! Receives spans as the trace service of OTLP/gRPC. The response says how many were rejected and
-//! why; senders do not retry those.
+//! Receives spans as the trace service of OTLP/gRPC. The response reports how many were rejected
+//! and why; senders do not retry those.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -42,7 +42,7 @@ impl Receiver {
     }
 
     fn receive(&self, batch: Batch) -> Result<ExportTraceServiceResponse, Status> {
-        let added = self.traces.lock().expect("no holder panics").add(&batch);
+        let added = self.traces.lock().expect("the lock is not poisoned").add(&batch);
         let (received, invalid) =
             added.map_err(|error| Status::invalid_argument(error.to_string()))?;
         if let Some(forwarder) = &self.forwarder {

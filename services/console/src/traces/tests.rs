@@ -235,10 +235,11 @@ async fn invalid_spans_are_rejected_with_an_explanation() {
     assert_eq!(error.code(), Code::OutOfRange);
     let response = client.export(request(vec![good])).await.expect("a response").into_inner();
     assert_eq!(response.partial_success, None);
-    let Stats { received, kept, invalid, .. } = traces.lock().expect("no holder panics").stats();
+    let Stats { received, kept, invalid, .. } =
+        traces.lock().expect("the lock is not poisoned").stats();
     assert_eq!((received, kept, invalid), (7, 2, 5));
     let garbage = Batch { processes: vec![vec![0xff; 100].into()] };
-    assert!(traces.lock().expect("no holder panics").add(&garbage).is_err());
+    assert!(traces.lock().expect("the lock is not poisoned").add(&garbage).is_err());
 }
 
 fn forwarder_to(url: &str) -> Forwarder {
@@ -264,7 +265,7 @@ async fn received_spans_are_forwarded_and_rejections_counted() {
     let spans = vec![span(1, 1, 0, 0, 1), Span::default(), span(1, 2, 1, 0, 1)];
     client.export(request(spans)).await.expect("a response");
     counted(&forwarder, (2, 1)).await;
-    assert_eq!(there.lock().expect("no holder panics").stats().kept, 2);
+    assert_eq!(there.lock().expect("the lock is not poisoned").stats().kept, 2);
 }
 
 #[tokio::test]

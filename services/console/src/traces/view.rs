@@ -18,8 +18,9 @@ use serde_json::{Value as Json, json};
 use super::StoredSpan;
 use crate::limits::quote_large_integers;
 
-/// The most and the usual number of traces in one list.
-const LIST_LIMITS: (usize, usize) = (1_000, 100);
+/// The default and the maximum number of traces in one list.
+const DEFAULT_LIST_LIMIT: usize = 100;
+const MAX_LIST_LIMIT: usize = 1_000;
 /// The most encoded bytes of a trace that are shown.
 const TRACE_LIMIT: usize = 1 << 20;
 /// The most events of a span that are shown.
@@ -75,10 +76,10 @@ pub(crate) fn list(spans: &[StoredSpan], filter: &Filter) -> Vec<Json> {
         }
         trace.push(span);
     }
-    let (most, usual) = LIST_LIMITS;
+    let limit = filter.limit.unwrap_or(DEFAULT_LIST_LIMIT).min(MAX_LIST_LIMIT);
     let found = order.into_iter().filter_map(|id| Trace::read(traces[&id].iter().copied()));
     let selected = found.filter(|trace| filter.selects(trace));
-    selected.take(filter.limit.unwrap_or(usual).min(most)).map(|trace| trace.summary()).collect()
+    selected.take(limit).map(|trace| trace.summary()).collect()
 }
 
 /// Returns a file with these spans in parts, so that it is never in memory as a whole.

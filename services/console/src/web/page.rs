@@ -24,7 +24,7 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files![
     "http.js",
     "bar.js",
-    "breaks.js",
+    "faults.js",
     "commands.js",
     "dom.js",
     "favicon.svg",
@@ -35,7 +35,7 @@ const FILES: &[(&str, &str)] = files![
     "history.js",
     "index.html",
     "layout.js",
-    "lines.js",
+    "logs.js",
     "links.js",
     "login.js",
     "main.js",
@@ -110,8 +110,8 @@ mod tests {
 
     #[test]
     fn all_files_are_served_and_small() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/page");
-        let entries = fs::read_dir(folder).expect("a folder");
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/page");
+        let entries = fs::read_dir(directory).expect("a directory");
         let names = entries.map(|entry| entry.expect("readable").file_name().into_string());
         let names = names.map(|name| name.expect("a name")).collect::<BTreeSet<_>>();
         let known = FILES.iter().map(|(name, _)| (*name).to_owned()).collect::<BTreeSet<_>>();
@@ -123,10 +123,10 @@ mod tests {
     /// Requests a file. Returns the encoding of the response, and its length in bytes.
     async fn fetch(path: &str, accepts: &str) -> (Option<HeaderValue>, usize) {
         let request = Request::get(path).header(header::ACCEPT_ENCODING, accepts);
-        let answer = files::<()>().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
-        assert_eq!(answer.status(), StatusCode::OK, "{path}");
-        let encoding = answer.headers().get(header::CONTENT_ENCODING).cloned();
-        (encoding, body::to_bytes(answer.into_body(), usize::MAX).await.unwrap().len())
+        let response = files::<()>().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+        assert_eq!(response.status(), StatusCode::OK, "{path}");
+        let encoding = response.headers().get(header::CONTENT_ENCODING).cloned();
+        (encoding, body::to_bytes(response.into_body(), usize::MAX).await.unwrap().len())
     }
 
     #[tokio::test]

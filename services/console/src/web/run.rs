@@ -130,7 +130,7 @@ fn start(request: &RunRequest, browser: Browser) -> Result<Execution, String> {
     commands.start(&arguments, Arc::new(browser)).map_err(explained)
 }
 
-/// `POST /run`: runs a command, and answers with its output as one JSON object per line. The
+/// `POST /run`: runs a command, and responds with its output as one JSON object per line. The
 /// command is cancelled when the browser disconnects.
 pub(super) async fn run(
     State(console): State<Console>,
@@ -181,10 +181,10 @@ async fn execute(
     let running = span.span().scope(async {
         while let Some(output) = execution.next().await {
             match output {
-                Output::Answer(answer) => {
-                    let value = serde_json::from_str(answer.json.get()).unwrap_or_default();
+                Output::Response(response) => {
+                    let value = serde_json::from_str(response.json.get()).unwrap_or_default();
                     last = quote_large_integers(value);
-                    send(json!({ "answer": last, "text": strip(&answer.text) })).await;
+                    send(json!({ "response": last, "text": strip(&response.text) })).await;
                 }
                 Output::Progress(text) => send(json!({ "progress": text })).await,
                 Output::Status(_) => (),
@@ -210,7 +210,7 @@ async fn execute(
         system: panel.map_or("", |panel| panel.system),
         text,
         ok: failure.is_none(),
-        answer: last,
+        response: last,
         trace_id,
     };
     console.state().add_action(action);

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use chassis::client::channel::is_loopback;
 use serde::Deserialize;
 use serde_json::json;
+use subtle::ConstantTimeEq as _;
 
 use super::{Console, Json, json_response, reject};
 
@@ -34,16 +35,9 @@ impl Session {
         let cookies = headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok());
         cookies.flat_map(|cookies| cookies.split(';')).any(|cookie| {
             let value = cookie.trim().strip_prefix(COOKIE).and_then(|it| it.strip_prefix('='));
-            value.is_some_and(|value| constant_time_eq(value, &self.cookie))
+            value.is_some_and(|value| value.as_bytes().ct_eq(self.cookie.as_bytes()).into())
         })
     }
-}
-
-/// Compares in constant time, so that the duration reveals nothing about a secret.
-fn constant_time_eq(one: &str, other: &str) -> bool {
-    let pairs = one.bytes().zip(other.bytes());
-    let differing = pairs.fold(0, |differing, (one, other)| differing | (one ^ other));
-    one.len() == other.len() && differing == 0
 }
 
 pub(super) async fn require_session(
@@ -73,9 +67,9 @@ pub(super) async fn reject_cross_site(
     }
     let host = request.uri().host().or_else(|| headers.get(header::HOST)?.to_str().ok());
     if console.0.session.token.is_none() && !host.is_some_and(is_loopback) {
-        let wrong =
+        let reason =
             "without CONSOLE_TOKEN the console accepts only requests to localhost or 127.0.0.1";
-        return reject(StatusCode::FORBIDDEN, wrong);
+        return reject(StatusCode::FORBIDDEN, reason);
     }
     next.run(request).await
 }
@@ -96,7 +90,9 @@ pub(super) struct Login {
 
 pub(super) async fn login(State(console): State<Console>, Json(login): Json<Login>) -> Response {
     let session = &console.0.session;
-    if session.token.as_ref().is_some_and(|right| !constant_time_eq(&login.token, right)) {
+    // Compares in constant time, so that the duration reveals nothing about the token.
+    let differs = |token: &String| bool::from(token.as_bytes().ct_ne(login.token.as_bytes()));
+    if session.token.as_ref().is_some_and(differs) {
         return reject(
             StatusCode::UNAUTHORIZED,
             "wrong token; see CONSOLE_TOKEN, or the log of the console",
@@ -125,8 +121,8 @@ mod tests {
         let before = Session::new(Some("0123456789abcdef".into()), false);
         assert!(!before.is_authorized(&cookies(&right)));
         let short = &right[..right.len() - 8];
-        for wrong in ["", "a=b", COOKIE, &format!("{COOKIE}="), short] {
-            assert!(!session.is_authorized(&cookies(wrong)), "{wrong}");
+        for invalid in ["", "a=b", COOKIE, &format!("{COOKIE}="), short] {
+            assert!(!session.is_authorized(&cookies(invalid)), "{invalid}");
         }
         assert!(!session.is_authorized(&HeaderMap::new()));
         assert!(Session::new(None, false).is_authorized(&HeaderMap::new()));

@@ -29,7 +29,7 @@ pub(super) async fn get(State(console): State<Console>, Path(id): Path<String>) 
         return reject(StatusCode::BAD_REQUEST, "not a trace id: use 32 hexadecimal digits");
     };
     let spans = console.traces().find(|it| it == id);
-    // Null if the trace is unknown: its spans may still arrive, so that the page asks again.
+    // Null if the trace is unknown: its spans may still arrive, so that the page retries.
     json_response(&Trace::read(&spans))
 }
 

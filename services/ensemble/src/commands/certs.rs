@@ -63,7 +63,7 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     if !arguments.force {
         check_replaceable(&out, &services, existing.as_ref())?;
     }
-    let authority = existing.map_or_else(|| Authority::make(&out), Ok)?;
+    let authority = existing.map_or_else(|| Authority::create(&out), Ok)?;
     for service in &services {
         let mut names = topology.names_of(service);
         names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
@@ -108,12 +108,12 @@ struct Authority {
 
 impl Authority {
     /// Creates a new authority and writes its files.
-    fn make(out: &Path) -> Result<Self> {
+    fn create(out: &Path) -> Result<Self> {
         let key = KeyPair::generate()?;
         let mut params = authority_params()?;
         set_validity(&mut params, AUTHORITY_DAYS);
         let pem = params.self_signed(&key)?.pem();
-        make_directory(out)?;
+        create_directory(out)?;
         write(&out.join("ca.key"), &key.serialize_pem(), PRIVATE)?;
         write(&out.join("ca.crt"), &pem, PUBLIC)?;
         Ok(Self { pem, issuer: Issuer::new(params, key) })
@@ -151,7 +151,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, days);
         let pem = params.signed_by(&key, &self.issuer)?.pem();
-        make_directory(directory)?;
+        create_directory(directory)?;
         write(&directory.join("ca.crt"), &self.pem, PUBLIC)?;
         write(&directory.join("tls.key"), &key.serialize_pem(), PRIVATE)?;
         write(&directory.join("tls.crt"), &pem, PUBLIC)
@@ -178,12 +178,12 @@ fn set_validity(params: &mut CertificateParams, days: u64) {
     params.not_after = (now + DAY * u32::try_from(days).unwrap_or(u32::MAX)).into();
 }
 
-fn make_directory(path: &Path) -> Result<()> {
+fn create_directory(path: &Path) -> Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o755)
         .create(path)
-        .with_context(|| format!("cannot make the directory {}", path.display()))
+        .with_context(|| format!("cannot create the directory {}", path.display()))
 }
 
 /// Everyone may read it.
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn existing_authority_is_reused() {
         let out = tempfile::tempdir().expect("a directory");
-        let authority = Authority::make(out.path()).expect("made");
+        let authority = Authority::create(out.path()).expect("created");
         let again = Authority::read(out.path()).expect("read");
         assert_eq!(authority.pem, again.pem);
         let directory = out.path().join("a");
@@ -229,10 +229,10 @@ mod tests {
     fn key_of_another_authority_is_rejected() {
         let (one, other) = (tempfile::tempdir(), tempfile::tempdir());
         let (one, other) = (one.expect("a directory"), other.expect("a directory"));
-        Authority::make(one.path()).expect("made");
-        Authority::make(other.path()).expect("made");
+        Authority::create(one.path()).expect("created");
+        Authority::create(other.path()).expect("created");
         fs::copy(other.path().join("ca.key"), one.path().join("ca.key")).expect("copied");
-        let error = Authority::read(one.path()).err().expect("refused").to_string();
+        let error = Authority::read(one.path()).err().expect("an error").to_string();
         assert!(error.starts_with("ca.key does not belong to "), "{error}");
     }
 
@@ -244,7 +244,7 @@ mod tests {
         let pem = foreign.self_signed(&key).expect("signed").pem();
         fs::write(out.path().join("ca.crt"), pem).expect("written");
         fs::write(out.path().join("ca.key"), key.serialize_pem()).expect("written");
-        let error = Authority::read(out.path()).err().expect("refused").to_string();
+        let error = Authority::read(out.path()).err().expect("an error").to_string();
         assert!(error.contains("was not created by ensemble"), "{error}");
     }
 }

@@ -1,11 +1,12 @@
-//! `ensemble test`: breaks a running system on purpose, and judges whether it keeps its word.
+//! `ensemble test`: injects faults into a running system, and checks its guarantees.
 
 mod bug;
+mod cluster;
 mod show;
-mod site;
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -17,14 +18,18 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use command::VIOLATED;
 use fault_test::{FaultKind, TestRun, Workload};
+use jiff::SignedDuration;
 
-use self::show::Screen;
-use self::site::{Processes, Volumes};
+use self::cluster::{Processes, Volumes};
+use self::show::ProgressDisplay;
 use super::Context;
 use crate::supervisor::state::StateDirectory;
 use crate::supervisor::stop_signals;
 
-/// The system, and how to prove it.
+/// The valid values of `--for`.
+const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
+
+/// The system to test, and the options.
 #[derive(Clone, Debug)]
 pub(crate) struct Arguments {
     workload: &'static Workload,
@@ -32,36 +37,36 @@ pub(crate) struct Arguments {
 }
 
 // Not a doc comment, which clap would show as the help of each system.
-// Options of the proof of every system.
+// The options that the tests of all systems share.
 #[derive(Clone, Debug, Args)]
 struct Options {
     /// How long to inject faults, such as 30s, 5m or 1h
     #[arg(long = "for", value_name = "TIME", default_value = "30s", value_parser = duration)]
     length: Duration,
-    /// The kinds of faults to inject [default: all that the system promises to survive]
+    /// The kinds of faults to inject [default: all that the system tolerates]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<FaultKind>,
     /// Inject no faults, to compare
     #[arg(long, conflicts_with = "faults")]
     without_faults: bool,
-    /// Repeat the faults and the decisions of the clients of an earlier proof
+    /// Repeat the faults and the decisions of the clients of an earlier run
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
     /// The number of clients
     #[arg(long, value_name = "NUMBER", default_value_t = 6,
         value_parser = clap::value_parser!(u64).range(1..=1_000))]
     clients: u64,
-    /// How many calls each client makes per second
+    /// How many operations each client invokes per second
     #[arg(long, value_name = "NUMBER", default_value_t = 20,
         value_parser = clap::value_parser!(u64).range(1..=1_000))]
     rate: u64,
     /// Use the topology that is running, in containers too, which need ENSEMBLE_FAULTS=on
     #[arg(long)]
     running: bool,
-    /// The directory for the report and the history [default: .ensemble/prove/SYSTEM]
+    /// The directory for the report and the history [default: .ensemble/test/SYSTEM]
     #[arg(long, value_name = "DIRECTORY")]
     output: Option<PathBuf>,
-    /// Break a rule of the algorithm, in the simulator, and tell what comes of it
+    /// Inject a bug into the algorithm in the simulator, and print a counterexample
     #[arg(long, value_name = "NAME", conflicts_with_all =
         ["length", "faults", "without_faults", "clients", "rate", "running", "output"])]
     bug: Option<String>,
@@ -73,15 +78,15 @@ impl Args for Arguments {
             let bugs = workload.bugs.iter();
             let bugs = bugs.map(|bug| PossibleValue::new(bug.name).help(bug.about));
             let bugs = PossibleValuesParser::new(bugs);
-            let has_protocol = workload.faults.kinds.iter().any(|kind| kind.is_of_messages());
+            let has_protocol = workload.nemesis.kinds.iter().any(|kind| kind.is_network_fault());
             let kinds = FaultKind::value_variants().iter();
-            let kinds = kinds.filter(|kind| has_protocol || !kind.is_of_messages());
+            let kinds = kinds.filter(|kind| has_protocol || !kind.is_network_fault());
             let kinds = PossibleValuesParser::new(kinds.filter_map(ValueEnum::to_possible_value));
             let kinds = kinds.try_map(|kind| FaultKind::from_str(&kind, false));
             let command = Options::augment_args(Command::new(workload.system));
             let command = command.about(workload.about);
             let command = command.mut_arg("faults", |faults| faults.value_parser(kinds));
-            command.mut_arg("flaw", |bug| bug.value_parser(bugs))
+            command.mut_arg("bug", |bug| bug.value_parser(bugs))
         };
         command
             .subcommand_required(true)
@@ -112,19 +117,11 @@ impl FromArgMatches for Arguments {
     }
 }
 
-/// Reads a time such as `30s`, `5m` or `1h`.
+/// Parses a duration such as `30s`, `5m` or `1h`. A bare number is seconds.
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    let number = text.strip_suffix(unit).and_then(|number| number.parse::<u64>().ok());
-    let seconds = match unit {
-        "" | "s" => 1,
-        "m" | "min" => 60,
-        "h" => 3_600,
-        _ => 0,
-    };
-    let seconds = number.unwrap_or(0).saturating_mul(seconds);
-    let time = Some(Duration::from_secs(seconds)).filter(|_| (1..=86_400).contains(&seconds));
-    time.ok_or("use 1s to 24h")
+    let parsed = text.parse().map(SignedDuration::from_secs).or_else(|_| text.parse());
+    let duration = parsed.ok().and_then(|duration| Duration::try_from(duration).ok());
+    duration.filter(|duration| DURATIONS.contains(duration)).ok_or("use 1s to 24h")
 }
 
 pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
@@ -142,42 +139,42 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let output = chosen.unwrap_or_else(|| own.clone());
     let (report, history) = (output.join("report.html"), output.join("history.jsonl"));
     if output != own {
-        refuse_to_replace(&report, fault_test::is_report)?;
-        refuse_to_replace(&history, fault_test::is_history)?;
+        check_replaceable(&report, fault_test::is_report)?;
+        check_replaceable(&history, fault_test::is_history)?;
     }
-    state.make()?;
+    state.create()?;
     fs::create_dir_all(&output).with_context(|| format!("cannot make {}", output.display()))?;
     // A short number is easier to pass on.
     let seed = options.seed.unwrap_or_else(|| chassis::seed() % 1_000_000);
     let kinds = match (options.without_faults, options.faults.is_empty()) {
         (true, _) => Vec::new(),
-        (false, true) => workload.faults.kinds.to_vec(),
+        (false, true) => workload.nemesis.kinds.to_vec(),
         (false, false) => options.faults.clone(),
     };
     let period = Duration::from_secs(1) / u32::try_from(options.rate)?;
     let clients = options.clients;
     let plan = fault_test::Options { seed, length: options.length, clients, period, kinds };
-    let proof = if options.running {
+    let test_run = if options.running {
         let processes = Processes::new(workload.system, context, Volumes::new())?;
         test(workload, &plan, processes, signals).await?
     } else {
         let work = async |context: &Context, volumes| {
             test(workload, &plan, Processes::new(workload.system, context, volumes)?, signals).await
         };
-        site::with_topology(workload.system, &own.join("site"), context, work).await?
+        cluster::with_topology(workload.system, &own.join("cluster"), context, work).await?
     };
     let write = |path: &PathBuf, text: String| {
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
     };
-    write(&report, fault_test::html(workload, command_line(workload, &options, seed), &proof))?;
-    write(&history, fault_test::json_lines(&proof.history))?;
-    let summary = show::summary(workload, seed, &proof, &report);
+    write(&report, fault_test::html(workload, command_line(workload, &options, seed), &test_run))?;
+    write(&history, fault_test::json_lines(&test_run.history))?;
+    let summary = show::summary(workload, seed, &test_run, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
-    Ok(if proof.holds() { ExitCode::SUCCESS } else { ExitCode::from(VIOLATED) })
+    Ok(if test_run.passed() { ExitCode::SUCCESS } else { ExitCode::from(VIOLATED) })
 }
 
 /// Fails if the file exists, unless its beginning shows that an earlier run wrote it.
-fn refuse_to_replace(path: &Path, is_ours: fn(&str) -> bool) -> Result<()> {
+fn check_replaceable(path: &Path, is_ours: fn(&str) -> bool) -> Result<()> {
     let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(()) };
     let mut beginning = Vec::new();
     if metadata.is_file() {
@@ -200,26 +197,26 @@ async fn test(
 ) -> Result<TestRun> {
     let panel = catalog::PANELS.iter().find(|panel| panel.system == workload.system);
     let panel = panel.context("the system has no panel")?;
-    processes.assert_accept(&plan.kinds, workload.faults.role).await?;
-    let screen = Screen::new(plan);
+    processes.check_faults_are_enabled(&plan.kinds, workload.nemesis.role).await?;
+    let display = ProgressDisplay::new(plan);
     let interrupted = async move {
         signals.next().await;
-        eprintln!("\nensemble: ending all faults, and judging what there is; Ctrl-C ends at once");
+        eprintln!("\nensemble: healing all faults and checking the history; Ctrl-C exits at once");
         tokio::spawn(async move {
             signals.next().await;
             std::process::exit(130);
         });
     };
-    let tell = |progress| screen.show(progress);
-    let proof =
-        fault_test::run(workload, panel, Arc::new(processes), plan, tell, interrupted).await;
-    screen.clear();
-    proof.map_err(|failure| anyhow!("{failure}"))
+    let on_progress = |progress| display.show(progress);
+    let test_run =
+        fault_test::run(workload, panel, Arc::new(processes), plan, on_progress, interrupted).await;
+    display.clear();
+    test_run.map_err(|failure| anyhow!("{failure}"))
 }
 
-/// The command that repeats a proof.
+/// The command that repeats a run.
 fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
-    let seconds = options.length.as_secs();
+    let seconds = options.length.as_secs_f64();
     let mut line = format!("ensemble test {} --for {seconds}s --seed {seed}", workload.system);
     line = format!("{line} --clients {} --rate {}", options.clients, options.rate);
     if options.without_faults {
@@ -237,11 +234,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_have_units() {
+    fn durations_have_units_and_limits() {
         for (text, seconds) in [("7", 7), ("30s", 30), ("5m", 300), ("1h", 3_600)] {
             assert_eq!(duration(text), Ok(Duration::from_secs(seconds)));
         }
-        for text in ["", "s", "0s", "5 m", "-1s", "25h", "3d"] {
+        for text in ["", "s", "0s", "500ms", "-1s", "25h", "3d"] {
             assert!(duration(text).is_err(), "{text}");
         }
     }

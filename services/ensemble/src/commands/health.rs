@@ -81,26 +81,26 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     }
     ensure!(!targets.is_empty(), "there are no services to check");
     let certs = arguments.tls_dir.as_deref().or(services.client_certs.as_deref());
-    let answers = check_all(targets.iter().map(|(_, address)| *address), certs).await;
+    let results = check_all(targets.iter().map(|(_, address)| *address), certs).await;
     let mut out = io::stdout();
     if arguments.json {
-        let all = targets.iter().zip(&answers).map(|((name, address), answer)| {
+        let all = targets.iter().zip(&results).map(|((name, address), health)| {
             json!({
                 "service": name,
                 "address": address,
-                "health": answer.name(),
-                "reason": answer.reason(),
+                "health": health.name(),
+                "reason": health.reason(),
             })
         });
         writeln!(out, "{}", serde_json::to_string_pretty(&all.collect::<Vec<_>>())?)?;
     } else {
         let mut table = Table::new(["SERVICE", "ADDRESS", "HEALTH", ""]);
-        for ((name, address), answer) in targets.iter().zip(&answers) {
-            table.row([name.into(), address.into(), answer.cell(), answer.reason().into()]);
+        for ((name, address), health) in targets.iter().zip(&results) {
+            table.row([name.into(), address.into(), health.cell(), health.reason().into()]);
         }
         writeln!(out, "{}", context.palette.apply(table.to_string()))?;
     }
-    let all_serve = answers.iter().all(|answer| matches!(answer, Health::Serving));
+    let all_serve = results.iter().all(|health| matches!(health, Health::Serving));
     Ok(if all_serve { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -158,19 +158,19 @@ pub(crate) async fn check_all(
     addresses: impl IntoIterator<Item = SocketAddr>,
     certs: Option<&Path>,
 ) -> Vec<Health> {
-    let mut asking = JoinSet::new();
+    let mut checks = JoinSet::new();
     for (position, address) in addresses.into_iter().enumerate() {
         let certs = certs.map(Path::to_owned);
-        asking.spawn(async move {
-            let answer = match check(address, certs.as_deref(), READINESS, CHECK_TIMEOUT).await {
+        checks.spawn(async move {
+            let health = match check(address, certs.as_deref(), READINESS, CHECK_TIMEOUT).await {
                 Ok(Status::Serving) => Health::Serving,
                 Ok(Status::NotServing) => Health::NotServing,
                 Err(error) => Health::Unreachable(format!("{error:#}")),
             };
-            (position, answer)
+            (position, health)
         });
     }
-    let mut answers = asking.join_all().await;
-    answers.sort_by_key(|(position, _)| *position);
-    answers.into_iter().map(|(_, answer)| answer).collect()
+    let mut results = checks.join_all().await;
+    results.sort_by_key(|(position, _)| *position);
+    results.into_iter().map(|(_, health)| health).collect()
 }

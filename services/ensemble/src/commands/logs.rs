@@ -198,7 +198,7 @@ mod tests {
         let directory = StateDirectory::at(temporary.path());
         let error = select(&directory, &[]).expect_err("nothing").to_string();
         assert!(error.contains("`ensemble up` creates them"), "{error}");
-        directory.make().expect("made");
+        directory.create().expect("created");
         for name in ["overlay-a", SUPERVISOR_NAME] {
             fs::write(directory.log(name), "").expect("written");
         }

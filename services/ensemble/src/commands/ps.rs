@@ -35,30 +35,30 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         return Ok(ExitCode::SUCCESS);
     };
     let addresses = state.services.iter().map(|service| service.address);
-    let answers = check_all(addresses, state.client_certs.as_deref()).await;
-    for (service, answer) in state.services.iter_mut().zip(&answers) {
-        if service.state == Phase::Healthy && !matches!(answer, Health::Serving) {
+    let results = check_all(addresses, state.client_certs.as_deref()).await;
+    for (service, health) in state.services.iter_mut().zip(&results) {
+        if service.state == Phase::Healthy && !matches!(health, Health::Serving) {
             // The supervisor checks the health only every few seconds.
             service.state = Phase::Unhealthy;
         }
     }
     if arguments.json {
-        writeln!(out, "{}", serde_json::to_string_pretty(&as_json(&state, &answers))?)?;
+        writeln!(out, "{}", serde_json::to_string_pretty(&as_json(&state, &results))?)?;
     } else {
-        writeln!(out, "{}", context.palette.apply(as_table(&state, &answers)))?;
+        writeln!(out, "{}", context.palette.apply(as_table(&state, &results)))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn as_json(state: &State, answers: &[Health]) -> serde_json::Value {
-    let services = state.services.iter().zip(answers).map(|(service, answer)| {
+fn as_json(state: &State, results: &[Health]) -> serde_json::Value {
+    let services = state.services.iter().zip(results).map(|(service, health)| {
         json!({
             "service": service.service,
             "role": service.role,
             "address": service.address,
             "pid": service.pid,
             "state": service.state,
-            "health": answer.name(),
+            "health": health.name(),
             "restarts": service.restarts,
             "started": service.started_unix_ms.map(rfc3339),
         })
@@ -73,11 +73,11 @@ fn as_json(state: &State, answers: &[Health]) -> serde_json::Value {
     })
 }
 
-fn as_table(state: &State, answers: &[Health]) -> String {
+fn as_table(state: &State, results: &[Health]) -> String {
     let heading = ["SERVICE", "ROLE", "ADDRESS", "PID", "STATE", "HEALTH", "RESTARTS", "AGE"];
     let mut table = Table::new(heading);
     let now = watch::now();
-    for (service, answer) in state.services.iter().zip(answers) {
+    for (service, health) in state.services.iter().zip(results) {
         let ServiceState { service: name, role, address, pid, restarts, state, .. } = service;
         let since = service.started_unix_ms.map(|since| now.saturating_sub(since));
         table.row([
@@ -86,7 +86,7 @@ fn as_table(state: &State, answers: &[Health]) -> String {
             address.into(),
             or_dash(*pid).into(),
             Cell::painted(state.name(), colour(*state)),
-            if state.runs() { answer.cell() } else { "-".into() },
+            if state.runs() { health.cell() } else { "-".into() },
             restarts.into(),
             or_dash(since.map(|ms| short(Duration::from_millis(ms)))).into(),
         ]);

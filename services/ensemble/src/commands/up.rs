@@ -77,7 +77,7 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
     }
     topology.write_if_embedded()?;
     let plan = plan(&topology, &selection, &context)?;
-    directory.make()?;
+    directory.create()?;
     let lock = directory.lock().await?;
     if let Some(number) = arguments.host {
         preflight::host(number, topology.host_address(number)?)?;

@@ -31,6 +31,6 @@ pub(crate) fn remove_generated_tokens(settings: &mut Settings, mounts: &[(String
 pub(crate) fn warnings(unit: &Unit) -> Vec<String> {
     let settings = unit.environment.clone().into_iter().collect();
     let of_systems =
-        catalog::NOTICES.iter().flat_map(|warnings| warnings(unit.role.name, &settings));
-    of_systems.chain(console::notifications(unit.role.name, &settings)).map(str::to_owned).collect()
+        catalog::WARNINGS.iter().flat_map(|warnings| warnings(unit.role.name, &settings));
+    of_systems.chain(console::warnings(unit.role.name, &settings)).map(str::to_owned).collect()
 }

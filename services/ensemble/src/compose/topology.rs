@@ -197,7 +197,7 @@ impl Topology {
         let directory =
             std::env::temp_dir().join(format!("ensemble-preview-{}", std::process::id()));
         let created = DirBuilder::new().mode(0o700).create(&directory);
-        created.with_context(|| format!("cannot make the directory {}", directory.display()))?;
+        created.with_context(|| format!("cannot create the directory {}", directory.display()))?;
         let topology = Self { directory: directory.clone(), ..self.clone() };
         let plan = topology.write_if_embedded().and_then(|()| topology.plan(selection, caller));
         let _ = fs::remove_dir_all(directory);

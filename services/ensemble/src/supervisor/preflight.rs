@@ -89,7 +89,8 @@ async fn wait_until_free(
 fn prepare_mount(MountedPath { path, is_volume }: &MountedPath) -> Result<()> {
     let shown = path.display();
     if *is_volume {
-        return fs::create_dir_all(path).with_context(|| format!("cannot make the volume {shown}"));
+        return fs::create_dir_all(path)
+            .with_context(|| format!("cannot create the volume {shown}"));
     }
     ensure!(path.exists(), "its volume {shown} does not exist");
     Ok(())

@@ -137,15 +137,15 @@ impl StateDirectory {
     }
 
     /// Creates the directory with a `.gitignore`. Only this user can read the logs and the volumes.
-    pub(crate) fn make(&self) -> Result<()> {
-        let make = || {
+    pub(crate) fn create(&self) -> Result<()> {
+        let create = || {
             for private in [self.logs(), self.0.join("volumes")] {
                 fs::create_dir_all(&private)?;
                 make_private(&private)?;
             }
             fs::write(self.0.join(".gitignore"), "*\n")
         };
-        make().with_context(|| format!("cannot make the directory {}", self.0.display()))
+        create().with_context(|| format!("cannot create the directory {}", self.0.display()))
     }
 
     pub(crate) fn logs(&self) -> PathBuf {
@@ -262,7 +262,7 @@ mod tests {
     async fn second_supervisor_is_rejected() {
         let temporary = tempfile::tempdir().expect("a directory");
         let directory = StateDirectory::at(&temporary.path().join(".ensemble"));
-        directory.make().expect("made");
+        directory.create().expect("created");
         assert_eq!(directory.holder().expect("readable"), None);
         let lock = directory.lock().await.expect("free");
         assert_eq!(directory.holder().expect("readable"), Some(std::process::id()));

@@ -7,14 +7,14 @@ use std::process::Stdio;
 
 use rustix::process::Signal;
 
-use crate::site::{Site, send};
+use crate::sandbox::{Sandbox, send};
 
 #[test]
 fn interpolation_error_names_file_service_and_field() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     let text = "services:\n  s:\n    environment: { A: '${B:?set B to a number}' }\n";
-    site.write("compose.yaml", text);
-    let error = site.fail(&[], 1);
+    sandbox.write("compose.yaml", text);
+    let error = sandbox.fail(&[], 1);
     let expected =
         "compose.yaml: service s: environment A: `${B:?set B to a number}`: set B to a number\n";
     assert!(error.starts_with("ensemble: ") && error.ends_with(expected), "{error}");
@@ -22,23 +22,23 @@ fn interpolation_error_names_file_service_and_field() {
 
 #[test]
 fn missing_file_is_named() {
-    let site = Site::new();
-    let error = site.fail(&["--file", "nowhere.yaml"], 1);
+    let sandbox = Sandbox::new();
+    let error = sandbox.fail(&["--file", "nowhere.yaml"], 1);
     assert!(error.contains("cannot read "), "{error}");
     assert!(error.contains("nowhere.yaml"), "{error}");
 }
 
 #[test]
 fn usage_errors_exit_with_2() {
-    let site = Site::new();
-    assert!(site.fail(&["dwon"], 2).contains("'down'"));
-    site.fail(&["up", "--host", "one"], 2);
-    site.fail(&["certs", "--days", "0"], 2);
+    let sandbox = Sandbox::new();
+    assert!(sandbox.fail(&["dwon"], 2).contains("'down'"));
+    sandbox.fail(&["up", "--host", "one"], 2);
+    sandbox.fail(&["certs", "--days", "0"], 2);
 }
 
 #[test]
 fn option_without_effect_is_an_error() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     for line in [
         "up nothing --timeout 5",
         "test raft --bug read-locally --for 5s",
@@ -47,49 +47,49 @@ fn option_without_effect_is_an_error() {
         "gossip shell --node 1",
         "role text-server 127.0.0.1:1 --verbose",
     ] {
-        site.fail(&line.split(' ').collect::<Vec<_>>(), 2);
+        sandbox.fail(&line.split(' ').collect::<Vec<_>>(), 2);
     }
 }
 
 #[test]
 fn certs_keeps_keys_of_the_user() {
     for file in ["ca.key", "client/tls.key"] {
-        let site = Site::new();
-        fs::create_dir(site.path().join("client")).expect("made");
-        site.write(file, "mine");
-        assert!(site.fail(&["certs", "--out", "."], 1).contains(&format!("{file} exists")));
-        assert_eq!(fs::read_to_string(site.path().join(file)).expect(file), "mine");
-        site.succeed(&["certs", "--out", ".", "--force"]);
-        site.succeed(&["certs", "--out", "."]);
+        let sandbox = Sandbox::new();
+        fs::create_dir(sandbox.path().join("client")).expect("created");
+        sandbox.write(file, "mine");
+        assert!(sandbox.fail(&["certs", "--out", "."], 1).contains(&format!("{file} exists")));
+        assert_eq!(fs::read_to_string(sandbox.path().join(file)).expect(file), "mine");
+        sandbox.succeed(&["certs", "--out", ".", "--force"]);
+        sandbox.succeed(&["certs", "--out", "."]);
     }
 }
 
 #[test]
 fn roles_are_listed_and_get_their_own_arguments() {
-    let site = Site::new();
-    let list = site.succeed(&["role"]);
+    let sandbox = Sandbox::new();
+    let list = sandbox.succeed(&["role"]);
     for role in ["host", "overlay-leader", "overlay-team-leader", "overlay-worker"] {
         assert!(list.lines().any(|line| line.starts_with(role)), "{list}");
     }
-    let help = site.succeed(&["role", "overlay-worker", "--help"]);
+    let help = sandbox.succeed(&["role", "overlay-worker", "--help"]);
     assert!(help.contains("Usage: ensemble role overlay-worker [OVERLAY_CONFIG]"), "{help}");
 }
 
 #[test]
 fn completions_exist_for_every_shell() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        assert!(site.succeed(&["completions", shell]).contains("completions"), "{shell}");
+        assert!(sandbox.succeed(&["completions", shell]).contains("completions"), "{shell}");
     }
 }
 
 #[test]
 fn help_of_every_command_has_examples() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     let commands =
         ["up", "ps", "logs", "down", "stop", "start", "restart", "kill", "health", "certs"];
     for command in commands.into_iter().chain(["raft", "chord", "role", "completions"]) {
-        let help = site.succeed(&[command, "--help"]);
+        let help = sandbox.succeed(&[command, "--help"]);
         assert!(help.contains("Examples:\n  "), "{command}: {help}");
         assert!(help.contains(&format!("ensemble {command}")), "{command}: {help}");
     }
@@ -97,7 +97,7 @@ fn help_of_every_command_has_examples() {
 
 #[test]
 fn option_that_a_command_ignores_is_an_error() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     for (line, option) in [
         ("raft put k v --value", "--value"),
         ("chord find k --path --value", "--value"),
@@ -109,43 +109,44 @@ fn option_that_a_command_ignores_is_an_error() {
         ("primes --endpoints a:1 --certs here 7", "--certs"),
         ("tokenring --json lock -- true", "--json"),
     ] {
-        let error = site.fail(&line.split(' ').collect::<Vec<_>>(), 2);
+        let error = sandbox.fail(&line.split(' ').collect::<Vec<_>>(), 2);
         assert!(error.contains(&format!("{option} has no effect")), "{line}: {error}");
     }
-    assert!(site.fail(&["primes", "--endpoints", "a:1,b:1"], 2).contains("give one address"));
+    assert!(sandbox.fail(&["primes", "--endpoints", "a:1,b:1"], 2).contains("give one address"));
 }
 
 #[test]
 fn output_that_is_cut_short_is_no_success() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
-    let status = site.command(&["overlay", "graph"]).stdout(writer).status().expect("started");
+    let status = sandbox.command(&["overlay", "graph"]).stdout(writer).status().expect("started");
     assert_eq!(status.code(), Some(141));
 
-    // The server answers the first of two numbers, and Ctrl-C ends the wait for the second.
+    // The server responds to the first of two numbers, and Ctrl-C ends the wait for the second.
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
-    let mut command = site.command(&["primes", "--endpoints", &address, "--timeout=600", "7", "8"]);
+    let mut command =
+        sandbox.command(&["primes", "--endpoints", &address, "--timeout=600", "7", "8"]);
     let mut client = command.stdout(Stdio::piped()).spawn().expect("started");
     let (mut server, _) = listener.accept().expect("a client");
     server.write_all(b"is prime\n").expect("sent");
-    let mut answers = BufReader::new(client.stdout.take().expect("piped")).lines();
-    assert_eq!(answers.next().expect("a line").expect("text"), "7 is prime");
+    let mut responses = BufReader::new(client.stdout.take().expect("piped")).lines();
+    assert_eq!(responses.next().expect("a line").expect("text"), "7 is prime");
     send(client.id(), Signal::INT);
     assert_eq!(client.wait().expect("it ends").code(), Some(130));
 }
 
 #[test]
 fn dotenv_counts_without_a_compose_file() {
-    let site = Site::empty();
+    let sandbox = Sandbox::empty();
     for (line, expected) in [
         ("RAFT_HEARTBEAT_MS=soon", "RAFT_HEARTBEAT_MS=soon"),
         ("TASKS_TOKEN=$ecret123", "TASKS_TOKEN refers to $ecret123, which is not set"),
         ("ENSEMBLE_ALL_INTERFACES=on", "does not fit the loopback address"),
     ] {
-        site.write(".env", line);
-        let error = site.fail(&["up", "raft", "--detach"], 1);
+        sandbox.write(".env", line);
+        let error = sandbox.fail(&["up", "raft", "--detach"], 1);
         assert!(error.contains(expected), "{line}: {error}");
     }
 }

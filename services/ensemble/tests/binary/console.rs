@@ -12,7 +12,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 
-use crate::site::{SERVICES, Site, eventually, send};
+use crate::sandbox::{SERVICES, Sandbox, eventually, send};
 
 /// The timeout of a response. Only a failure takes so long.
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -31,8 +31,8 @@ trait Connection: Read + Write {}
 impl<C: Read + Write> Connection for C {}
 
 impl Console {
-    pub(crate) fn of(site: &Site) -> Self {
-        Self { address: format!("127.0.0.1:{}", site.console[0]), tls: None }
+    pub(crate) fn of(sandbox: &Sandbox) -> Self {
+        Self { address: format!("127.0.0.1:{}", sandbox.console[0]), tls: None }
     }
 
     fn connect(&self) -> Box<dyn Connection> {
@@ -82,12 +82,12 @@ impl Console {
     /// Posts JSON, and returns the status and the JSON of the response.
     pub(crate) fn post(&self, path: &str, body: &Value) -> (u16, Value) {
         let headers = "content-type: application/json\r\n";
-        let (status, _, answer) = self.request("POST", path, headers, &body.to_string());
-        (status, serde_json::from_str(&answer).expect("JSON"))
+        let (status, _, response) = self.request("POST", path, headers, &body.to_string());
+        (status, serde_json::from_str(&response).expect("JSON"))
     }
 
-    /// Runs a command, such as `raft put greeting hello`. Returns its last answer, its error if it
-    /// failed, and the id of its trace.
+    /// Runs a command, such as `raft put greeting hello`. Returns its last response, its error if
+    /// it failed, and the id of its trace.
     pub(crate) fn run(&self, line: &str) -> (Value, Option<String>, String) {
         let (system, words) = line.split_once(' ').expect("a system and a command");
         let words = words.split(' ').collect::<Vec<_>>();
@@ -101,7 +101,7 @@ impl Console {
         let failure = last("failure").and_then(|error| error.as_str().map(str::to_owned));
         let done = last("done").expect("the end of the output");
         let trace = done["trace_id"].as_str().expect("a trace").to_owned();
-        (last("answer").unwrap_or_default(), failure, trace)
+        (last("response").unwrap_or_default(), failure, trace)
     }
 
     /// Opens the event stream. The first event is a snapshot.
@@ -131,9 +131,9 @@ impl Console {
 
     /// Waits until the processes of the overlay are connected to each other.
     fn wait_until_all_are_connected(&self) {
-        eventually("an answer is complete", || {
-            let (answer, ..) = self.run("overlay forward hello");
-            (answer["complete"] == true).then_some(())
+        eventually("a response is complete", || {
+            let (response, ..) = self.run("overlay forward hello");
+            (response["complete"] == true).then_some(())
         });
     }
 }
@@ -156,9 +156,9 @@ fn assert_has_log(console: &Console) {
 
 #[test]
 fn console_observes_runs_commands_and_injects_faults() {
-    let mut site = Site::new();
-    site.up(&[]);
-    let console = Console::of(&site);
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&[]);
+    let console = Console::of(&sandbox);
     console.wait_until_all_serve();
     let (status, page) = console.get("/");
     assert!(status == 200 && page.contains("<script type=\"module\" src=\""), "{page}");
@@ -170,43 +170,43 @@ fn console_observes_runs_commands_and_injects_faults() {
     });
     let history: Value = serde_json::from_str(&history).expect("JSON");
     assert!(history["frames"].as_array().is_some_and(|frames| !frames.is_empty()), "{history}");
-    let cut = json!({ "node": "overlay/A", "fault": "cut", "peers": ["B"] });
-    assert_eq!(console.post("/break", &cut), (200, json!({ "ok": true })));
+    let partition = json!({ "node": "overlay/A", "fault": "partition", "peers": ["B"] });
+    assert_eq!(console.post("/faults", &partition), (200, json!({ "ok": true })));
     console.wait_for_node("overlay/A", |node| {
         let neighbours = node["view"]["neighbours"].as_array();
         let lost = neighbours.is_some_and(|all| all.contains(&json!(["B", false])));
-        lost && node["faults"]["cut"][0]["peers"] == json!(["B"])
+        lost && node["faults"]["partitions"][0]["peers"] == json!(["B"])
     });
     assert_has_log(&console);
     console.wait_for_node("overlay/B", |node| node["traffic"]["C"].as_u64() > Some(0));
     let heal = json!({ "node": "overlay/A", "fault": "heal" });
-    assert_eq!(console.post("/break", &heal), (200, json!({ "ok": true })));
+    assert_eq!(console.post("/faults", &heal), (200, json!({ "ok": true })));
     // The supervisor restarts a crashed process, and the console finds the new one.
     let before = console.wait_for_node("overlay/F", |_| true)["started"].clone();
     let crash = json!({ "node": "overlay/F", "fault": "crash" });
-    assert_eq!(console.post("/break", &crash), (200, json!({ "ok": true })));
+    assert_eq!(console.post("/faults", &crash), (200, json!({ "ok": true })));
     console.wait_for_node("overlay/F", |it| it["health"] == "serving" && it["started"] != before);
-    site.succeed(&["stop", "overlay-f"]);
+    sandbox.succeed(&["stop", "overlay-f"]);
     console.wait_for_node("overlay/F", |node| node["health"] == "unreachable");
-    site.succeed(&["start", "overlay-f"]);
+    sandbox.succeed(&["start", "overlay-f"]);
     console.wait_until_all_serve();
     // An open stream does not prevent a clean shutdown.
     let _stream = console.send("GET", "/events", "", "");
-    send(site.pids()["console"], Signal::TERM);
+    send(sandbox.pids()["console"], Signal::TERM);
     eventually("the console exits cleanly", || {
-        let logs = site.succeed(&["logs", "ensemble"]);
+        let logs = sandbox.succeed(&["logs", "ensemble"]);
         logs.contains("console exited with 0").then_some(())
     });
 }
 
 #[test]
 fn console_rejects_malformed_and_unauthorised_requests() {
-    let mut site = Site::new();
+    let mut sandbox = Sandbox::new();
     let token = "a secret of the test";
-    site.variables.push(("CONSOLE_TOKEN".into(), token.into()));
-    site.variables.push(("ENSEMBLE_FAULTS".into(), "off".into()));
-    site.up(&[]);
-    let console = Console::of(&site);
+    sandbox.variables.push(("CONSOLE_TOKEN".into(), token.into()));
+    sandbox.variables.push(("ENSEMBLE_FAULTS".into(), "off".into()));
+    sandbox.up(&[]);
+    let console = Console::of(&sandbox);
     assert_eq!([console.get("/health").0, console.get("/nothing").0], [200, 404]);
     let json_body = "content-type: application/json\r\n";
     assert_eq!(console.get("/").0, 200, "the page itself needs no token");
@@ -226,28 +226,32 @@ fn console_rejects_malformed_and_unauthorised_requests() {
     let value = cookie.split(';').next().expect("its value");
     let with = format!("{json_body}cookie: {value}\r\n");
     let request = |path: &str, headers: &str, body: &str| {
-        let (status, _, answer) = console.request("POST", path, &format!("{with}{headers}"), body);
-        (status, answer)
+        let (status, _, response) =
+            console.request("POST", path, &format!("{with}{headers}"), body);
+        (status, response)
     };
     eventually("the console knows A", || {
         let (status, _, history) = console.request("GET", "/history", &with, "");
         (status == 200 && history.contains("overlay/A")).then_some(())
     });
-    let break_a = json!({ "node": "overlay/A", "fault": "crash" }).to_string();
-    let (status, answer) = request("/break", "sec-fetch-site: cross-site\r\n", &break_a);
-    assert!(status == 403 && answer.contains("another site"), "{status} {answer}");
-    let (status, answer) = request("/break", "", &break_a);
-    assert!(status == 502 && answer.contains("ENSEMBLE_FAULTS=on"), "{status} {answer}");
+    let crash_a = json!({ "node": "overlay/A", "fault": "crash" }).to_string();
+    let (status, response) = request("/faults", "sec-fetch-site: cross-site\r\n", &crash_a);
+    assert!(status == 403 && response.contains("another site"), "{status} {response}");
+    let (status, response) = request("/faults", "", &crash_a);
+    assert!(status == 502 && response.contains("ENSEMBLE_FAULTS=on"), "{status} {response}");
     for (path, body, expected, words) in [
-        ("/break", r#"{"node":"overlay/Z","fault":"heal"}"#, 404, "there is no overlay/Z"),
-        ("/break", r#"{"node":"overlay/A","fault":"tickle"}"#, 400, "tickle"),
-        ("/break", "{", 400, "malformed request"),
+        ("/faults", r#"{"node":"overlay/Z","fault":"heal"}"#, 404, "there is no overlay/Z"),
+        ("/faults", r#"{"node":"overlay/A","fault":"tickle"}"#, 400, "tickle"),
+        ("/faults", "{", 400, "malformed request"),
         ("/run", r#"{"system":"overlay","words":["forwad"]}"#, 400, "forward"),
         ("/run", r#"{"system":"nosuch","words":[]}"#, 400, "no system nosuch"),
         ("/run", r#"{"system":"text","words":"x"}"#, 400, "malformed request"),
     ] {
-        let (status, answer) = request(path, "", body);
-        assert!(status == expected && answer.contains(words), "{path} {body}: {status} {answer}");
+        let (status, response) = request(path, "", body);
+        assert!(
+            status == expected && response.contains(words),
+            "{path} {body}: {status} {response}"
+        );
     }
     for (path, expected, words) in [
         ("/traces?min_ms=soon", 400, "use milliseconds"),
@@ -257,32 +261,32 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         ("/logs?node=overlay/A&after=soon", 400, "after"),
         ("/logs", 400, "node"),
     ] {
-        let (status, _, answer) = console.request("GET", path, &with, "");
-        assert!(status == expected && answer.contains(words), "{path}: {status} {answer}");
+        let (status, _, response) = console.request("GET", path, &with, "");
+        assert!(status == expected && response.contains(words), "{path}: {status} {response}");
     }
-    let plain = console.request("POST", "/break", &format!("cookie: {value}\r\n"), &break_a);
+    let plain = console.request("POST", "/faults", &format!("cookie: {value}\r\n"), &crash_a);
     assert_eq!(plain.0, 415, "forms of other sites cannot send JSON");
 }
 
 #[test]
 fn grpc_rejects_requests_of_browsers() {
-    let mut site = Site::new();
-    site.up(&[]);
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&[]);
     let methods = [
-        (site.ports[0], "/ensemble.faults.v1.FaultService/Crash"),
-        (site.console[0], "/grpc.health.v1.Health/Check"),
-        (site.console[1], "/opentelemetry.proto.collector.trace.v1.TraceService/Export"),
+        (sandbox.ports[0], "/ensemble.faults.v1.FaultService/Crash"),
+        (sandbox.console[0], "/grpc.health.v1.Health/Check"),
+        (sandbox.console[1], "/opentelemetry.proto.collector.trace.v1.TraceService/Export"),
     ];
     // Browsers send the first type for any site, and the second one after DNS rebinding.
     for kind in ["text/plain", "application/grpc"] {
         for (port, method) in methods {
             let console = Console { address: format!("127.0.0.1:{port}"), tls: None };
             let headers = format!("content-type: {kind}\r\norigin: http://evil.example\r\n");
-            let (status, _, answer) = console.request("POST", method, &headers, "\0\0\0\0\0");
-            assert!(status == 415 && answer.contains("HTTP/2"), "{method}: {status} {answer}");
+            let (status, _, response) = console.request("POST", method, &headers, "\0\0\0\0\0");
+            assert!(status == 415 && response.contains("HTTP/2"), "{method}: {status} {response}");
         }
     }
-    site.succeed(&["health", "overlay-a"]);
+    sandbox.succeed(&["health", "overlay-a"]);
 }
 
 #[test]
@@ -293,13 +297,13 @@ fn viewers_above_the_limit_are_rejected() {
     // Dropped after the console: the side that closes a connection first keeps its port for a
     // minute.
     let mut viewers = Vec::new();
-    let mut site = Site::new();
-    site.up(&[]);
-    let console = Console::of(&site);
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&[]);
+    let console = Console::of(&sandbox);
     let open = || console.send("GET", "/events", "", "");
     let status_of = |viewer: &mut Box<dyn Connection>| {
         let mut head = [0; 12];
-        viewer.read_exact(&mut head).expect("an answer");
+        viewer.read_exact(&mut head).expect("a response");
         String::from_utf8_lossy(&head[9..]).into_owned()
     };
     while viewers.len() < VIEWERS {
@@ -318,8 +322,8 @@ fn viewers_above_the_limit_are_rejected() {
 }
 
 /// The TLS configuration of a browser that trusts the authority, but has no certificate.
-fn browser(site: &Site) -> Arc<ClientConfig> {
-    let pem = fs::read(site.path().join("certs/ca.crt")).expect("made");
+fn browser(sandbox: &Sandbox) -> Arc<ClientConfig> {
+    let pem = fs::read(sandbox.path().join("certs/ca.crt")).expect("created");
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(&pem).expect("a certificate")).expect("an authority");
     let provider = rustls::crypto::ring::default_provider();
@@ -330,14 +334,14 @@ fn browser(site: &Site) -> Arc<ClientConfig> {
 
 #[test]
 fn browsers_without_certificate_reach_only_the_page() {
-    let mut site = Site::new();
-    site.succeed(&["certs"]);
-    site.up(&["--tls"]);
-    site.wait_for_output(&format!("Console: https://127.0.0.1:{}/", site.console[0]));
-    let console = Console { tls: Some(browser(&site)), ..Console::of(&site) };
+    let mut sandbox = Sandbox::new();
+    sandbox.succeed(&["certs"]);
+    sandbox.up(&["--tls"]);
+    sandbox.wait_for_output(&format!("Console: https://127.0.0.1:{}/", sandbox.console[0]));
+    let console = Console { tls: Some(browser(&sandbox)), ..Console::of(&sandbox) };
     // The console would lend its certificate to every visitor, so it demands a login.
     assert_eq!(console.get("/events").0, 401);
-    let log = site.succeed(&["logs", "console"]);
+    let log = sandbox.succeed(&["logs", "console"]);
     let token = &log.split_once("#token=").expect("a link with the token").1[..32];
     let (json_body, login) = ("content-type: application/json\r\n", json!({ "token": token }));
     let (_, head, _) = console.request("POST", "/login", json_body, &login.to_string());
@@ -350,15 +354,15 @@ fn browsers_without_certificate_reach_only_the_page() {
     for path in ["/metrics", "/grpc.health.v1.Health/Check"] {
         assert_eq!(console.get(path).0, 404, "{path}");
     }
-    site.succeed(&["health", "console"]);
+    sandbox.succeed(&["health", "console"]);
     // The port for spans needs a certificate too.
-    assert_demands_certificate(&site, site.console[1]);
+    assert_demands_certificate(&sandbox, sandbox.console[1]);
 }
 
-pub(crate) fn assert_demands_certificate(site: &Site, port: u16) {
-    let server = Console { address: format!("127.0.0.1:{port}"), tls: Some(browser(site)) };
+pub(crate) fn assert_demands_certificate(sandbox: &Sandbox, port: u16) {
+    let server = Console { address: format!("127.0.0.1:{port}"), tls: Some(browser(sandbox)) };
     let mut anonymous = server.connect();
-    let asked = anonymous.write_all(b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n");
-    let refused = asked.and_then(|()| anonymous.read(&mut [0]));
-    assert!(refused.is_err(), "accepted without a certificate: {refused:?}");
+    let written = anonymous.write_all(b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n");
+    let rejected = written.and_then(|()| anonymous.read(&mut [0]));
+    assert!(rejected.is_err(), "accepted without a certificate: {rejected:?}");
 }

@@ -7,7 +7,7 @@ mod guarantees;
 mod overlay;
 mod processes;
 mod raft;
+mod sandbox;
 mod services;
-mod site;
 mod tasks;
 mod traces;

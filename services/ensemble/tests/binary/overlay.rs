@@ -5,69 +5,69 @@ use std::fs;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::site::{Site, eventually, send};
+use crate::sandbox::{Sandbox, eventually, send};
 
 const COMPLETE: &str = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed\n";
 
 /// Starts the overlay, and waits until all processes are connected.
-fn start() -> Site {
-    start_in(Site::new())
+fn start() -> Sandbox {
+    start_in(Sandbox::new())
 }
 
 /// The same with processes that stay connected when the machine pauses.
-fn start_patiently() -> Site {
-    let mut site = Site::new();
-    site.variables.push(("OVERLAY_FAILURE_TIMEOUT_MS".into(), "60000".into()));
-    start_in(site)
+fn start_with_long_timeouts() -> Sandbox {
+    let mut sandbox = Sandbox::new();
+    sandbox.variables.push(("OVERLAY_FAILURE_TIMEOUT_MS".into(), "60000".into()));
+    start_in(sandbox)
 }
 
-fn start_in(mut site: Site) -> Site {
-    site.up(&[]);
+fn start_in(mut sandbox: Sandbox) -> Sandbox {
+    sandbox.up(&[]);
     eventually("a response is complete", || {
-        site.run(&["overlay", "forward", "x"]).status.success().then_some(())
+        sandbox.run(&["overlay", "forward", "x"]).status.success().then_some(())
     });
-    site
+    sandbox
 }
 
 #[test]
 fn every_operation_returns_its_result() {
-    let site = start_patiently();
-    assert_eq!(site.succeed(&["overlay", "forward", "hello"]), COMPLETE);
-    site.write("text", "two words\nand three more\n");
+    let sandbox = start_with_long_timeouts();
+    assert_eq!(sandbox.succeed(&["overlay", "forward", "hello"]), COMPLETE);
+    sandbox.write("text", "two words\nand three more\n");
     let count = ["overlay", "forward", "--operation", "word-count", "--file", "text"];
-    assert_eq!(site.succeed(&count), "2 5 25\n");
+    assert_eq!(sandbox.succeed(&count), "2 5 25\n");
     let digest = ["overlay", "forward", "--operation", "digest", "--team", "green", "abc"];
     let blake3 = "6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85\n";
-    assert_eq!(site.succeed(&digest), blake3);
-    let answer = site.succeed(&["overlay", "forward", "--json", "--at", "overlay-e", "hello"]);
-    let answer: Value = serde_json::from_str(&answer).expect("JSON");
-    assert_eq!(answer["result"], "E|F-processed;D-processed;E-processed");
-    assert_eq!(answer["complete"], true);
-    let tested = site.succeed(&["overlay", "test"]);
+    assert_eq!(sandbox.succeed(&digest), blake3);
+    let response = sandbox.succeed(&["overlay", "forward", "--json", "--at", "overlay-e", "hello"]);
+    let response: Value = serde_json::from_str(&response).expect("JSON");
+    assert_eq!(response["result"], "E|F-processed;D-processed;E-processed");
+    assert_eq!(response["complete"], true);
+    let tested = sandbox.succeed(&["overlay", "test"]);
     assert!(tested.contains("5 steps, 0 failed"), "{tested}");
 }
 
 #[test]
 fn commands_find_running_services_without_their_variables() {
-    let mut site = Site::new();
-    site.up(&[]);
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&[]);
     // Another terminal may not have the variables of `up`.
-    let mut command = site.command(&["overlay", "status", "--json"]);
+    let mut command = sandbox.command(&["overlay", "status", "--json"]);
     let output = command.env_clear().output().expect("started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     let nodes = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
     let addresses: Vec<_> = nodes.map(|node| node.expect("JSON")["address"].clone()).collect();
-    let expected: Vec<_> = site.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let expected: Vec<_> = sandbox.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     assert_eq!(addresses, expected);
 }
 
 #[test]
 fn suspended_process_is_reported_as_missing() {
-    let site = start();
-    let worker = site.pids()["overlay-f"];
+    let sandbox = start();
+    let worker = sandbox.pids()["overlay-f"];
     send(worker, Signal::STOP);
-    let output = site.run(&["overlay", "forward", "--timeout", "30", "hello"]);
-    let checked = site.run(&["overlay", "status"]);
+    let output = sandbox.run(&["overlay", "forward", "--timeout", "30", "hello"]);
+    let checked = sandbox.run(&["overlay", "status"]);
     send(worker, Signal::CONT);
     assert_eq!(output.status.code(), Some(3));
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -79,7 +79,7 @@ fn suspended_process_is_reported_as_missing() {
 
 #[test]
 fn invalid_requests_name_the_remedy() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     for (arguments, expected) in [
         (&["overlay", "forward", "hello"][..], "`ensemble up overlay`"),
         (&["overlay", "forward", "--at", "Z", "hello"], "use HOST:PORT or one of A, B, C, D, E, F"),
@@ -87,68 +87,71 @@ fn invalid_requests_name_the_remedy() {
         (&["overlay", "forward", "--timeout", "0", "x"], "0.01 to 3600"),
         (&["overlay", "forward", "--file", "nowhere"], "nowhere"),
     ] {
-        let error = site.fail(arguments, 1);
+        let error = sandbox.fail(arguments, 1);
         assert!(error.contains(expected), "{arguments:?}: {error}");
     }
-    fs::write(site.path().join("big"), vec![b'x'; (8 << 20) + 1]).expect("written");
-    let error = site.fail(&["overlay", "forward", "--file", "big"], 1);
+    fs::write(sandbox.path().join("big"), vec![b'x'; (8 << 20) + 1]).expect("written");
+    let error = sandbox.fail(&["overlay", "forward", "--file", "big"], 1);
     assert!(error.contains("more than 8 MiB"), "{error}");
 }
 
 #[test]
 fn only_partial_results_are_marked_as_incomplete() {
-    let site = start();
+    let sandbox = start();
     let count = |team| {
         let count = ["overlay", "forward", "--operation", "word-count", "--team", team, "a b c"];
-        let output = site.run(&count);
+        let output = sandbox.run(&count);
         (output.status.code(), String::from_utf8(output.stdout).expect("text"))
     };
     // D takes over from F, and B from E, but no process can take over from C.
-    site.succeed(&["stop", "overlay-f"]);
+    sandbox.succeed(&["stop", "overlay-f"]);
     eventually("D counts alone", || (count("pink") == (Some(0), "0 3 5\n".into())).then_some(()));
-    site.succeed(&["stop", "overlay-e"]);
+    sandbox.succeed(&["stop", "overlay-e"]);
     eventually("the team is reached through B", || (count("pink").0 == Some(0)).then_some(()));
     assert_eq!(count("pink"), (Some(0), "0 3 5\n".into()));
-    site.succeed(&["stop", "overlay-c"]);
+    sandbox.succeed(&["stop", "overlay-c"]);
     assert_eq!(count("green"), (Some(3), "incomplete: 0 0 0\n".into()));
 }
 
 #[test]
 fn commands_with_addresses_work_in_any_directory() {
-    let (running, mut site) = (start_patiently(), Site::empty());
+    let (running, mut sandbox) = (start_with_long_timeouts(), Sandbox::empty());
     let address = format!("127.0.0.1:{}", running.ports[0]);
     let forward = ["overlay", "forward", "--at", &address, "hello"];
-    assert_eq!(site.succeed(&forward), COMPLETE);
-    site.succeed(&["health", &address]);
+    assert_eq!(sandbox.succeed(&forward), COMPLETE);
+    sandbox.succeed(&["health", &address]);
     // Without a compose file, the binary uses its own copy, with the ports of the environment.
-    site.ports.clone_from(&running.ports);
-    site.console = running.console;
-    assert_eq!(site.succeed(&["health"]).matches("SERVING").count(), 7);
-    assert_eq!(site.succeed(&["overlay", "forward", "hello"]), COMPLETE);
-    assert!(!site.path().join(".ensemble").exists(), "no files are created");
-    site.write("compose.yaml", "services: { mine: { image: mine } }");
-    assert_eq!(site.succeed(&forward), COMPLETE);
-    site.succeed(&["health", &address]);
-    assert!(site.fail(&["health"], 1).contains("or give addresses as HOST:PORT"));
+    sandbox.ports.clone_from(&running.ports);
+    sandbox.console = running.console;
+    assert_eq!(sandbox.succeed(&["health"]).matches("SERVING").count(), 7);
+    assert_eq!(sandbox.succeed(&["overlay", "forward", "hello"]), COMPLETE);
+    assert!(!sandbox.path().join(".ensemble").exists(), "no files are created");
+    sandbox.write("compose.yaml", "services: { mine: { image: mine } }");
+    assert_eq!(sandbox.succeed(&forward), COMPLETE);
+    sandbox.succeed(&["health", &address]);
+    assert!(sandbox.fail(&["health"], 1).contains("or give addresses as HOST:PORT"));
 }
 
 #[test]
 fn configuration_files_are_checked_and_drawn() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     let (file, _) = catalog::FILES[0];
-    assert!(site.succeed(&["overlay", "lint", file]).contains("6 processes, no problem"));
-    assert!(site.succeed(&["overlay", "graph", file]).starts_with("<svg "));
-    site.write("mine.svg", "mine");
-    assert!(site.fail(&["overlay", "graph", "--out", "mine.svg"], 1).contains("--force"));
-    assert_eq!(fs::read_to_string(site.path().join("mine.svg")).expect("readable"), "mine");
-    site.succeed(&["overlay", "graph", "--out", "mine.svg", "--force"]);
-    let text = fs::read_to_string(site.path().join(file)).expect("readable");
-    site.write("broken.json", &text.replace("[\"E\"]", "[]"));
-    let output = site.run(&["overlay", "lint", "broken.json"]);
+    assert!(sandbox.succeed(&["overlay", "lint", file]).contains("6 processes, no problem"));
+    assert!(sandbox.succeed(&["overlay", "graph", file]).starts_with("<svg "));
+    sandbox.write("mine.svg", "mine");
+    assert!(sandbox.fail(&["overlay", "graph", "--out", "mine.svg"], 1).contains("--force"));
+    assert_eq!(fs::read_to_string(sandbox.path().join("mine.svg")).expect("readable"), "mine");
+    sandbox.succeed(&["overlay", "graph", "--out", "mine.svg", "--force"]);
+    let text = fs::read_to_string(sandbox.path().join(file)).expect("readable");
+    sandbox.write("broken.json", &text.replace("[\"E\"]", "[]"));
+    let output = sandbox.run(&["overlay", "lint", "broken.json"]);
     assert_eq!(output.status.code(), Some(1));
     let problems = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(problems.contains("the edge is one-sided"), "{problems}");
-    site.write("cut.json", "{\"processes\": {");
-    let error = site.fail(&["overlay", "lint", "cut.json"], 1);
-    assert!(error.contains("cut.json: EOF while parsing an object at line 1 column 15"), "{error}");
+    sandbox.write("truncated.json", "{\"processes\": {");
+    let error = sandbox.fail(&["overlay", "lint", "truncated.json"], 1);
+    assert!(
+        error.contains("truncated.json: EOF while parsing an object at line 1 column 15"),
+        "{error}"
+    );
 }

@@ -3,52 +3,52 @@
 use std::fs;
 use std::net::TcpListener;
 
-use crate::site::{SERVICES, Site, eventually, is_alive, send};
+use crate::sandbox::{SERVICES, Sandbox, eventually, is_alive, send};
 use rustix::process::Signal;
 #[cfg(target_os = "linux")]
 use tokio::net::TcpSocket;
 
 #[test]
 fn ctrl_c_stops_all_services() {
-    let mut site = Site::new();
-    let supervisor = site.up(&[]);
-    let pids = site.pids();
+    let mut sandbox = Sandbox::new();
+    let supervisor = sandbox.up(&[]);
+    let pids = sandbox.pids();
     let names: Vec<_> = pids.keys().map(String::as_str).collect();
     assert_eq!(names, [&["console"], &SERVICES[..]].concat());
 
-    let health = site.succeed(&["health"]);
+    let health = sandbox.succeed(&["health"]);
     assert_eq!(health.matches("SERVING").count(), pids.len(), "{health}");
-    let table = site.succeed(&["ps"]);
-    for (service, port) in SERVICES.iter().zip(&site.ports) {
+    let table = sandbox.succeed(&["ps"]);
+    for (service, port) in SERVICES.iter().zip(&sandbox.ports) {
         let row = table.lines().find(|row| row.starts_with(service)).expect("a row");
         assert!(row.contains(&format!("127.0.0.1:{port}")), "{row}");
         assert!(row.contains("healthy"), "{row}");
     }
-    let page = format!("Console: http://127.0.0.1:{}/\n", site.console[0]);
+    let page = format!("Console: http://127.0.0.1:{}/\n", sandbox.console[0]);
     let next = ["Try next:", "overlay forward hello", "kill overlay-f"];
     for expected in [&["7 services are healthy after", &page], &next[..]].concat() {
-        site.wait_for_output(expected);
+        sandbox.wait_for_output(expected);
     }
 
     send(supervisor, Signal::INT);
-    assert_eq!(site.wait_for_exit(), Some(0));
-    site.assert_all_stopped(&pids);
+    assert_eq!(sandbox.wait_for_exit(), Some(0));
+    sandbox.assert_all_stopped(&pids);
     assert!(!is_alive(supervisor));
-    let logs = site.succeed(&["logs", "ensemble"]);
+    let logs = sandbox.succeed(&["logs", "ensemble"]);
     assert!(logs.contains("all services have stopped"), "{logs}");
     assert!(!logs.contains("was killed"), "{logs}");
 }
 
 #[test]
 fn services_end_with_a_killed_supervisor_and_up_waits_for_them() {
-    let mut site = Site::new();
-    let supervisor = site.up(&[]);
-    let before = site.pids();
+    let mut sandbox = Sandbox::new();
+    let supervisor = sandbox.up(&[]);
+    let before = sandbox.pids();
     send(supervisor, Signal::KILL);
-    assert_eq!(site.wait_for_exit(), None);
-    assert_eq!(site.ps()["running"], false);
+    assert_eq!(sandbox.wait_for_exit(), None);
+    assert_eq!(sandbox.ps()["running"], false);
     // The old services may still be stopping, so `up` waits for their ports.
-    site.up(&[]);
+    sandbox.up(&[]);
     assert!(!before.values().any(|pid| is_alive(*pid)), "the old services have stopped");
 }
 
@@ -71,30 +71,30 @@ fn broken_first(policy: &str) -> String {
 
 #[test]
 fn service_starts_only_after_its_dependency_is_healthy() {
-    let mut site = Site::new();
-    site.write("compose.yaml", &broken_first("always"));
-    site.write(".env", "");
-    let supervisor = site.start(&[]);
+    let mut sandbox = Sandbox::new();
+    sandbox.write("compose.yaml", &broken_first("always"));
+    sandbox.write(".env", "");
+    let supervisor = sandbox.start(&[]);
     eventually("the first service has restarted three times", || {
-        let ps = site.ps();
+        let ps = sandbox.ps();
         assert!(ps["services"][1]["pid"].is_null(), "{ps}");
         (ps["services"][0]["restarts"].as_u64()? >= 3).then_some(())
     });
-    assert_eq!(site.ps()["services"][1]["state"], "waiting");
+    assert_eq!(sandbox.ps()["services"][1]["state"], "waiting");
     send(supervisor, Signal::INT);
-    assert_eq!(site.wait_for_exit(), Some(0));
+    assert_eq!(sandbox.wait_for_exit(), Some(0));
 }
 
 #[test]
 fn restart_policy_limits_restarts() {
-    let mut site = Site::new();
+    let mut sandbox = Sandbox::new();
     let text = broken_first("on-failure:2");
     let only_first = text.split("  second:").next().expect("a service");
-    site.write("compose.yaml", only_first);
-    site.write(".env", "");
-    site.start(&[]);
-    assert_eq!(site.wait_for_exit(), Some(1));
-    let output = site.wait_for_output("all services have ended");
+    sandbox.write("compose.yaml", only_first);
+    sandbox.write(".env", "");
+    sandbox.start(&[]);
+    assert_eq!(sandbox.wait_for_exit(), Some(1));
+    let output = sandbox.wait_for_output("all services have ended");
     assert!(
         output.ends_with("ensemble: all services have ended, some with errors: first\n"),
         "{output}"
@@ -111,14 +111,14 @@ fn restart_policy_limits_restarts() {
 #[test]
 fn port_in_use_names_the_process_and_the_variable() {
     // Each case has its own ports, because children of other tests inherit open sockets until exec.
-    let [one, other, third] = [Site::new(), Site::new(), Site::new()];
-    for (site, arguments, port, service, variable) in [
+    let [one, other, third] = [Sandbox::new(), Sandbox::new(), Sandbox::new()];
+    for (sandbox, arguments, port, service, variable) in [
         (&one, &["up"][..], one.ports[2], "overlay-c", "OVERLAY_C_PORT"),
         (&other, &["up", "--detach"], other.ports[2], "overlay-c", "OVERLAY_C_PORT"),
         (&third, &["up"], third.console[1], "console", "CONSOLE_TRACES_PORT"),
     ] {
         let _holder = TcpListener::bind(("127.0.0.1", port)).expect("free");
-        let error = site.fail(arguments, 1);
+        let error = sandbox.fail(arguments, 1);
         let start = format!("ensemble: service {service}: port {port} is in use");
         assert!(error.starts_with(&start), "{error}");
         assert!(
@@ -136,54 +136,54 @@ fn port_in_use_names_the_process_and_the_variable() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn up_waits_for_a_port_of_an_outgoing_connection() {
-    let mut site = Site::new();
+    let mut sandbox = Sandbox::new();
     let to = TcpListener::bind("127.0.0.1:0").expect("a port");
     let from = TcpSocket::new_v4().expect("a socket");
-    from.bind(([127, 0, 0, 1], site.ports[3]).into()).expect("free");
+    from.bind(([127, 0, 0, 1], sandbox.ports[3]).into()).expect("free");
     // Without lingering, the port is free as soon as the connection is closed.
     from.set_zero_linger().expect("set");
     let connection = from.connect(to.local_addr().expect("bound")).await.expect("connected");
-    site.start(&[]);
-    site.wait_for_output(&format!("port {}: it is in use by a connection", site.ports[3]));
+    sandbox.start(&[]);
+    sandbox.wait_for_output(&format!("port {}: it is in use by a connection", sandbox.ports[3]));
     drop(connection);
-    site.wait_until_healthy();
+    sandbox.wait_until_healthy();
 }
 
 #[test]
 fn detached_topology_runs_until_down() {
-    let mut site = Site::new();
-    let output = site.succeed(&["up", "--detach"]);
+    let mut sandbox = Sandbox::new();
+    let output = sandbox.succeed(&["up", "--detach"]);
     assert!(output.contains("7 services are healthy after"), "{output}");
-    site.wait_until_healthy();
-    let ps = site.ps();
+    sandbox.wait_until_healthy();
+    let ps = sandbox.ps();
     assert_eq!(ps["profiles"][0], "overlay");
-    let pids = site.pids();
-    let logs = site.succeed(&["logs", "--tail", "1"]);
+    let pids = sandbox.pids();
+    let logs = sandbox.succeed(&["logs", "--tail", "1"]);
     assert_eq!(logs.lines().count(), pids.len(), "{logs}");
-    let raw = site.succeed(&["logs", "overlay-b", "--raw", "--tail", "all"]);
+    let raw = sandbox.succeed(&["logs", "overlay-b", "--raw", "--tail", "all"]);
     for line in raw.lines() {
         let event: serde_json::Value = serde_json::from_str(line).expect("JSON");
         assert!(event["level"].is_string(), "{line}");
     }
-    let output = site.succeed(&["down"]);
+    let output = sandbox.succeed(&["down"]);
     assert!(output.starts_with("stopped after"), "{output}");
-    site.assert_all_stopped(&pids);
-    assert!(site.succeed(&["down"]).contains("nothing is running here"));
-    assert!(site.succeed(&["ps"]).contains("nothing is running here"));
-    assert!(site.fail(&["health"], 1).is_empty(), "the table shows the unreachable services");
+    sandbox.assert_all_stopped(&pids);
+    assert!(sandbox.succeed(&["down"]).contains("nothing is running here"));
+    assert!(sandbox.succeed(&["ps"]).contains("nothing is running here"));
+    assert!(sandbox.fail(&["health"], 1).is_empty(), "the table shows the unreachable services");
 }
 
 #[test]
 fn followed_logs_show_new_lines() {
     use std::io::{BufRead, BufReader};
-    let mut site = Site::new();
-    site.up(&[]);
-    let mut command = site.command(&["logs", "ensemble", "--follow"]);
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&[]);
+    let mut command = sandbox.command(&["logs", "ensemble", "--follow"]);
     let mut following = command.stdout(std::process::Stdio::piped()).spawn().expect("started");
     let lines = BufReader::new(following.stdout.take().expect("piped")).lines();
     let mut lines = lines.map(|line| line.expect("text"));
     lines.find(|line| line.contains("all services are healthy")).expect("an existing line");
-    send(site.pids()["overlay-a"], Signal::KILL);
+    send(sandbox.pids()["overlay-a"], Signal::KILL);
     lines.find(|line| line.contains("overlay-a was killed")).expect("a new line");
     following.kill().expect("stopped");
     following.wait().expect("stopped");
@@ -191,53 +191,53 @@ fn followed_logs_show_new_lines() {
 
 #[test]
 fn binary_alone_can_start_a_topology() {
-    let mut site = Site::empty();
-    site.variables.push(("COMPOSE_PROFILES".to_owned(), "overlay".to_owned()));
-    site.up(&[]);
-    assert!(site.path().join(".ensemble/topology/compose.yaml").is_file());
+    let mut sandbox = Sandbox::empty();
+    sandbox.variables.push(("COMPOSE_PROFILES".to_owned(), "overlay".to_owned()));
+    sandbox.up(&[]);
+    assert!(sandbox.path().join(".ensemble/topology/compose.yaml").is_file());
 }
 
 #[test]
 fn services_use_the_created_certificates() {
-    let mut site = Site::new();
-    let error = site.fail(&["up", "--tls"], 1);
+    let mut sandbox = Sandbox::new();
+    let error = sandbox.fail(&["up", "--tls"], 1);
     assert!(error.contains("service console: "), "{error}");
     assert!(error.contains("`ensemble certs` creates it"), "{error}");
-    let output = site.succeed(&["certs", "gateway.example.org"]);
+    let output = sandbox.succeed(&["certs", "gateway.example.org"]);
     assert!(
         output.contains(" certificates for 825 days, signed by a new authority, in "),
         "{output}"
     );
-    let authority = || fs::read(site.path().join("certs/ca.crt")).expect("made");
+    let authority = || fs::read(sandbox.path().join("certs/ca.crt")).expect("created");
     let before = authority();
-    assert!(site.succeed(&["certs"]).contains("signed by the existing authority"));
-    site.succeed(&["certs", "--force"]);
+    assert!(sandbox.succeed(&["certs"]).contains("signed by the existing authority"));
+    sandbox.succeed(&["certs", "--force"]);
     assert_ne!(authority(), before);
-    site.up(&["--tls"]);
-    site.succeed(&["health", "overlay-a"]);
-    let address = format!("127.0.0.1:{}", site.ports[0]);
-    site.succeed(&["health", &address, "--tls-dir", "certs/client"]);
+    sandbox.up(&["--tls"]);
+    sandbox.succeed(&["health", "overlay-a"]);
+    let address = format!("127.0.0.1:{}", sandbox.ports[0]);
+    sandbox.succeed(&["health", &address, "--tls-dir", "certs/client"]);
 }
 
 #[cfg(target_os = "linux")]
 #[test]
 fn each_host_runs_its_processes_at_its_address() {
-    let (mut one, mut two) = (Site::new(), Site::new());
+    let (mut one, mut two) = (Sandbox::new(), Sandbox::new());
     two.ports.clone_from(&one.ports);
     // Every address in 127.0.0.0/8 belongs to this machine.
-    for site in [&mut one, &mut two] {
-        site.variables.push(("HOST_1".to_owned(), "127.0.0.2".to_owned()));
-        site.variables.push(("HOST_2".to_owned(), "127.0.0.3".to_owned()));
+    for sandbox in [&mut one, &mut two] {
+        sandbox.variables.push(("HOST_1".to_owned(), "127.0.0.2".to_owned()));
+        sandbox.variables.push(("HOST_2".to_owned(), "127.0.0.3".to_owned()));
     }
     one.up(&["--host", "1"]);
     two.up(&["overlay", "--host", "2"]);
-    let addresses = |site: &Site| -> Vec<String> {
-        let ps = site.ps();
+    let addresses = |sandbox: &Sandbox| -> Vec<String> {
+        let ps = sandbox.ps();
         let services = ps["services"].as_array().expect("a list").iter();
         services.map(|service| service["address"].as_str().expect("text").to_owned()).collect()
     };
     let at = |host: u8, port: usize| format!("127.0.0.{host}:{}", one.ports[port]);
-    let page = |site: &Site| format!("127.0.0.1:{}", site.console[0]);
+    let page = |sandbox: &Sandbox| format!("127.0.0.1:{}", sandbox.console[0]);
     assert_eq!(addresses(&one), [page(&one), at(2, 0), at(2, 1), at(2, 3)]);
     assert_eq!(addresses(&two), [page(&two), at(3, 2), at(3, 4), at(3, 5)]);
     one.succeed(&["health", &at(3, 2)]);

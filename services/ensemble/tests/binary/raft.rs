@@ -8,22 +8,22 @@ use std::process::{Output, Stdio};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::site::{Site, eventually, send};
+use crate::sandbox::{Sandbox, eventually, send};
 
-fn start() -> Site {
-    start_in(Site::new())
+fn start() -> Sandbox {
+    start_in(Sandbox::new())
 }
 
-fn start_in(mut site: Site) -> Site {
-    site.up(&["raft"]);
-    site
+fn start_in(mut sandbox: Sandbox) -> Sandbox {
+    sandbox.up(&["raft"]);
+    sandbox
 }
 
 /// Runs a command with this standard input.
-fn run_with_input(site: &Site, arguments: &[&str], input: &[u8]) -> Output {
-    let path = site.path().join("input");
+fn run_with_input(sandbox: &Sandbox, arguments: &[&str], input: &[u8]) -> Output {
+    let path = sandbox.path().join("input");
     std::fs::write(&path, input).expect("written");
-    let mut command = site.command(&[&["raft"], arguments].concat());
+    let mut command = sandbox.command(&[&["raft"], arguments].concat());
     command.stdin(File::open(path).expect("a file")).output().expect("started")
 }
 
@@ -33,34 +33,34 @@ fn text(bytes: &[u8]) -> String {
 
 #[test]
 fn output_for_scripts_has_raw_values_json_lines_and_exit_codes() {
-    let site = start();
+    let sandbox = start();
     let bytes = (0..=255).collect::<Vec<u8>>();
-    assert!(run_with_input(&site, &["put", "all", "-"], &bytes).status.success());
-    assert_eq!(site.run(&["raft", "get", "all"]).stdout, bytes);
-    let long = run_with_input(&site, &["put", "long", "-"], &vec![b'x'; (1 << 20) + 1]);
+    assert!(run_with_input(&sandbox, &["put", "all", "-"], &bytes).status.success());
+    assert_eq!(sandbox.run(&["raft", "get", "all"]).stdout, bytes);
+    let long = run_with_input(&sandbox, &["put", "long", "-"], &vec![b'x'; (1 << 20) + 1]);
     assert_eq!(long.status.code(), Some(1));
     assert!(text(&long.stderr).contains("more than 1 MiB"), "{}", text(&long.stderr));
 
-    site.succeed(&["raft", "put", "--escaped", r"\xff\n", r"a\\b"]);
-    let table = site.succeed(&["raft", "range", "--escaped", r"\xff"]);
+    sandbox.succeed(&["raft", "put", "--escaped", r"\xff\n", r"a\\b"]);
+    let table = sandbox.succeed(&["raft", "range", "--escaped", r"\xff"]);
     assert!(table.contains(r"\xff\n  ") && table.contains(r"a\\b"), "{table}");
-    let lines = site.succeed(&["raft", "range", "--json"]);
+    let lines = sandbox.succeed(&["raft", "range", "--json"]);
     let items = lines.lines().map(|line| serde_json::from_str(line).expect("JSON"));
     let items = items.collect::<Vec<Value>>();
     assert_eq!([&items[0]["key"], &items[1]["key_hex"]], ["all", "ff0a"]);
 
-    let error = site.fail(&["raft", "get", "none"], 1);
+    let error = sandbox.fail(&["raft", "get", "none"], 1);
     assert_eq!(error, "ensemble: none: there is no such key\n");
-    assert_eq!(text(&site.run(&["raft", "get", "none", "--json"]).stdout), "null\n");
-    site.fail(&["raft", "cas", "none", "a", "b"], 3);
-    site.fail(&["raft", "put", "k", "1", "--if-absent", "--if-version", "1"], 2);
+    assert_eq!(text(&sandbox.run(&["raft", "get", "none", "--json"]).stdout), "null\n");
+    sandbox.fail(&["raft", "cas", "none", "a", "b"], 3);
+    sandbox.fail(&["raft", "put", "k", "1", "--if-absent", "--if-version", "1"], 2);
 }
 
 #[test]
 fn ctrl_c_ends_a_watch_with_success() {
-    let site = start();
-    site.succeed(&["raft", "put", "k", "x y"]);
-    let mut command = site.command(&["raft", "watch", "--after", "0"]);
+    let sandbox = start();
+    sandbox.succeed(&["raft", "put", "k", "x y"]);
+    let mut command = sandbox.command(&["raft", "watch", "--after", "0"]);
     let mut watch = command.stdout(Stdio::piped()).spawn().expect("started");
     let mut changes = BufReader::new(watch.stdout.take().expect("piped")).lines();
     let change = changes.next().expect("a line").expect("text");
@@ -70,17 +70,17 @@ fn ctrl_c_ends_a_watch_with_success() {
 }
 
 #[test]
-fn shell_runs_the_commands_of_the_original_client() {
-    let mut site = Site::new();
+fn shell_runs_the_commands_of_the_legacy_client() {
+    let mut sandbox = Sandbox::new();
     // These commands are not repeated when a busy machine delays the heartbeats of the leader.
-    site.variables.push(("RAFT_ELECTION_MIN_MS".into(), "4000".into()));
-    site.variables.push(("RAFT_ELECTION_MAX_MS".into(), "5000".into()));
-    let site = start_in(site);
-    let leader = site.succeed(&["raft", "leader", "--json"]);
+    sandbox.variables.push(("RAFT_ELECTION_MIN_MS".into(), "4000".into()));
+    sandbox.variables.push(("RAFT_ELECTION_MAX_MS".into(), "5000".into()));
+    let sandbox = start_in(sandbox);
+    let leader = sandbox.succeed(&["raft", "leader", "--json"]);
     let leader: Value = serde_json::from_str(&leader).expect("JSON");
     let address = leader["address"].as_str().expect("text");
     let input = b"setval k v\ngetval k\n";
-    let output = run_with_input(&site, &["--endpoints", address, "shell", "--json"], input);
+    let output = run_with_input(&sandbox, &["--endpoints", address, "shell", "--json"], input);
     let last = text(&output.stdout).lines().last().map(|line| serde_json::from_str(line).ok());
     assert_eq!(last.flatten(), Some(json!({ "success": true, "value": "v" })));
 
@@ -89,7 +89,7 @@ fn shell_runs_the_commands_of_the_original_client() {
          getval none\nsetvall a b\nsuspend 1\nquit\ngetval greeting\n",
         address.replace(':', " ")
     );
-    let output = run_with_input(&site, &["shell"], script.as_bytes());
+    let output = run_with_input(&sandbox, &["shell"], script.as_bytes());
     // On a busy machine the leader may have changed.
     let output_text = text(&output.stdout);
     let (leader, others) = output_text.split_once('\n').expect("lines");
@@ -110,35 +110,35 @@ fn get(address: &str, path: &str) -> String {
 
 #[test]
 fn node_without_a_leader_is_not_healthy() {
-    let site = start();
-    let address = site.service("raft-1")["address"].as_str().expect("text").to_owned();
+    let sandbox = start();
+    let address = sandbox.service("raft-1")["address"].as_str().expect("text").to_owned();
     let has = |path, status: &str| get(&address, path).split(' ').nth(1) == Some(status);
     eventually("200", || has("/health", "200").then_some(()));
     for path in ["/", "/healthz", "/health/x", "/no.Such/Method"] {
         assert!(has(path, "404"), "{path}: {}", get(&address, path));
     }
-    site.succeed(&["stop", "raft-2", "raft-3", "raft-4", "raft-5"]);
+    sandbox.succeed(&["stop", "raft-2", "raft-3", "raft-4", "raft-5"]);
     eventually("503", || has("/health", "503").then_some(()));
-    site.fail(&["health", "raft-1"], 1);
+    sandbox.fail(&["health", "raft-1"], 1);
 }
 
 #[test]
 fn setting_that_running_nodes_lack_is_an_error() {
-    let mut site = Site::new();
-    site.variables.push(("RAFT_STORE_MIB".into(), "7".into()));
-    let mut site = start_in(site);
-    assert!(site.succeed(&["up", "raft"]).contains("already running"));
-    site.variables.push(("RAFT_STORE_MIB".into(), "8".into()));
-    let error = site.fail(&["up", "raft"], 1);
+    let mut sandbox = Sandbox::new();
+    sandbox.variables.push(("RAFT_STORE_MIB".into(), "7".into()));
+    let mut sandbox = start_in(sandbox);
+    assert!(sandbox.succeed(&["up", "raft"]).contains("already running"));
+    sandbox.variables.push(("RAFT_STORE_MIB".into(), "8".into()));
+    let error = sandbox.fail(&["up", "raft"], 1);
     assert!(error.contains("raft-1 is running with another value of RAFT_STORE_MIB"), "{error}");
-    site.succeed(&["stop", "raft-1", "raft-2", "raft-3", "raft-4", "raft-5"]);
-    site.succeed(&["up", "raft", "--detach"]);
-    assert!(site.succeed(&["up", "raft"]).contains("already running"));
+    sandbox.succeed(&["stop", "raft-1", "raft-2", "raft-3", "raft-4", "raft-5"]);
+    sandbox.succeed(&["up", "raft", "--detach"]);
+    assert!(sandbox.succeed(&["up", "raft"]).contains("already running"));
 }
 
 #[test]
 fn failures_name_the_remedy() {
-    let site = Site::new();
+    let sandbox = Sandbox::new();
     for (arguments, code, expected) in [
         (&["get", "k"][..], 1, "start it with `ensemble up raft`"),
         (&["--endpoints", "http://h:1", "leader"], 1, "not a host and port"),
@@ -148,7 +148,7 @@ fn failures_name_the_remedy() {
         (&["gett", "k"], 2, "'get'"),
         (&["status", "--watch", "0"], 2, "0.1 to 86,400"),
     ] {
-        let error = site.fail(&[&["raft"], arguments].concat(), code);
+        let error = sandbox.fail(&[&["raft"], arguments].concat(), code);
         assert!(error.contains(expected), "{arguments:?}: {error}");
     }
 }

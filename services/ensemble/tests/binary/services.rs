@@ -4,11 +4,11 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use crate::site::{Site, eventually, is_alive, send};
+use crate::sandbox::{Sandbox, eventually, is_alive, send};
 
 /// Two overlay workers, each in its own profile.
-fn two_profiles() -> Site {
-    let site = Site::new();
+fn two_profiles() -> Sandbox {
+    let sandbox = Sandbox::new();
     let addresses =
         ["A", "B", "C", "D", "E", "F"].map(|id| format!("{id}=127.0.0.1:${{OVERLAY_{id}_PORT}}"));
     let addresses = addresses.join(",");
@@ -20,81 +20,81 @@ fn two_profiles() -> Site {
              environment: {{ OVERLAY_ID: {id}, OVERLAY_ADDRESSES: '{addresses}' }}\n"
         );
     }
-    site.write("compose.yaml", &text);
-    site.write(".env", "COMPOSE_PROFILES=one\n");
-    site
+    sandbox.write("compose.yaml", &text);
+    sandbox.write(".env", "COMPOSE_PROFILES=one\n");
+    sandbox
 }
 
 #[test]
 fn stopped_service_stays_down_until_start() {
-    let mut site = two_profiles();
-    site.up(&["one", "two"]);
-    let before = site.pids();
-    assert!(site.succeed(&["stop", "pink"]).starts_with("pink: stopped after "));
-    let pink = site.service("pink");
+    let mut sandbox = two_profiles();
+    sandbox.up(&["one", "two"]);
+    let before = sandbox.pids();
+    assert!(sandbox.succeed(&["stop", "pink"]).starts_with("pink: stopped after "));
+    let pink = sandbox.service("pink");
     assert_eq!((&pink["state"], pink["pid"].as_u64()), (&"stopped".into(), None));
     assert!(!is_alive(before["pink"]));
-    let error = site.fail(&["kill", "pink"], 1);
+    let error = sandbox.fail(&["kill", "pink"], 1);
     assert_eq!(error, "ensemble: pink is not running: it is stopped\n");
-    site.succeed(&["start", "pink"]);
-    site.succeed(&["restart", "pink"]);
-    assert_eq!(site.service("pink")["restarts"], 0);
-    let started = site.pids();
-    site.succeed(&["kill", "pink"]);
+    sandbox.succeed(&["start", "pink"]);
+    sandbox.succeed(&["restart", "pink"]);
+    assert_eq!(sandbox.service("pink")["restarts"], 0);
+    let started = sandbox.pids();
+    sandbox.succeed(&["kill", "pink"]);
     eventually("the killed service has restarted", || {
-        (site.service("pink")["restarts"] == 1).then_some(())
+        (sandbox.service("pink")["restarts"] == 1).then_some(())
     });
-    site.wait_until_healthy();
-    let logs = site.succeed(&["logs", "ensemble"]);
+    sandbox.wait_until_healthy();
+    let logs = sandbox.succeed(&["logs", "ensemble"]);
     assert!(logs.contains("pink was killed by signal 9; restarting in "), "{logs}");
     assert!(logs.contains("pink is healthy again"), "{logs}");
-    let after = site.pids();
+    let after = sandbox.pids();
     assert_ne!(started["pink"], after["pink"]);
     assert_eq!(before["green"], after["green"], "the other service continues");
     // The topology continues to exist without running services.
-    site.succeed(&["stop", "green", "pink"]);
-    site.succeed(&["start", "green"]);
-    let error = site.fail(&["stop", "pinkk"], 1);
+    sandbox.succeed(&["stop", "green", "pink"]);
+    sandbox.succeed(&["start", "green"]);
+    let error = sandbox.fail(&["stop", "pinkk"], 1);
     assert_eq!(error, "ensemble: there is no service pinkk here: did you mean pink?\n");
-    site.succeed(&["down"]);
-    assert_eq!(site.wait_for_exit(), Some(0));
-    let error = site.fail(&["start", "green"], 1);
+    sandbox.succeed(&["down"]);
+    assert_eq!(sandbox.wait_for_exit(), Some(0));
+    let error = sandbox.fail(&["start", "green"], 1);
     assert_eq!(error, "ensemble: nothing is running here; start it with `ensemble up`\n");
 }
 
 #[test]
 fn up_adds_services_to_a_running_topology() {
-    let mut site = two_profiles();
-    assert!(site.succeed(&["up", "--detach"]).contains("one: 1 service is healthy after"));
-    let before = site.pids();
-    assert!(site.succeed(&["up"]).contains("one is already running"));
+    let mut sandbox = two_profiles();
+    assert!(sandbox.succeed(&["up", "--detach"]).contains("one: 1 service is healthy after"));
+    let before = sandbox.pids();
+    assert!(sandbox.succeed(&["up"]).contains("one is already running"));
     // In the foreground, Ctrl-C stops only the added services.
-    let second = site.start(&["two"]);
-    let output = site.wait_for_output("two: 1 service is healthy after");
+    let second = sandbox.start(&["two"]);
+    let output = sandbox.wait_for_output("two: 1 service is healthy after");
     assert!(output.contains("pink | "), "its log is missing: {output}");
-    assert_eq!(site.ps()["profiles"], serde_json::json!(["one", "two"]));
+    assert_eq!(sandbox.ps()["profiles"], serde_json::json!(["one", "two"]));
     send(second, Signal::INT);
-    assert_eq!(site.wait_for_exit(), Some(0));
-    assert_eq!(site.service("pink")["state"], "stopped");
-    assert_eq!(site.service("green")["pid"], before["green"]);
+    assert_eq!(sandbox.wait_for_exit(), Some(0));
+    assert_eq!(sandbox.service("pink")["state"], "stopped");
+    assert_eq!(sandbox.service("green")["pid"], before["green"]);
     // The service can be added again, and stops with the topology.
-    assert!(site.succeed(&["up", "two", "--detach"]).contains("healthy after"));
-    let pids = site.pids();
-    site.succeed(&["down"]);
+    assert!(sandbox.succeed(&["up", "two", "--detach"]).contains("healthy after"));
+    let pids = sandbox.pids();
+    sandbox.succeed(&["down"]);
     eventually("all processes have stopped", || {
         (!pids.values().any(|pid| is_alive(*pid))).then_some(())
     });
-    let left = fs::read_dir(site.path().join("ensemble")).expect("the registry").count();
+    let left = fs::read_dir(sandbox.path().join("ensemble")).expect("the registry").count();
     assert_eq!(left, 0, "no topology is registered");
 }
 
 #[test]
 fn down_names_a_topology_in_another_directory() {
-    let (mut site, mut other) = (two_profiles(), Site::new());
-    let registry = site.path().display().to_string();
+    let (mut sandbox, mut other) = (two_profiles(), Sandbox::new());
+    let registry = sandbox.path().display().to_string();
     other.variables.push(("XDG_RUNTIME_DIR".to_owned(), registry.clone()));
-    let supervisor = site.up(&[]);
-    let file = site.path().join("compose.yaml");
+    let supervisor = sandbox.up(&[]);
+    let file = sandbox.path().join("compose.yaml");
     let error = other.fail(&["down"], 1);
     let expected = format!(
         "ensemble: nothing is running here; a topology (one) is running in {registry}; \
@@ -104,9 +104,9 @@ fn down_names_a_topology_in_another_directory() {
     assert_eq!(error, expected);
     // A killed topology is no longer listed.
     send(supervisor, Signal::KILL);
-    assert_eq!(site.wait_for_exit(), None);
+    assert_eq!(sandbox.wait_for_exit(), None);
     assert_eq!(other.succeed(&["down"]), "nothing is running here\n");
-    site.up(&[]);
+    sandbox.up(&[]);
     other.succeed(&["--file", &file.display().to_string(), "down"]);
-    assert_eq!(site.wait_for_exit(), Some(0));
+    assert_eq!(sandbox.wait_for_exit(), Some(0));
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::console::Console;
-use crate::site::{SERVICES, Site, eventually};
+use crate::sandbox::{SERVICES, Sandbox, eventually};
 use testing::collector::Collector;
 
 /// The number of Raft nodes.
@@ -33,9 +33,9 @@ fn committed_put(spans: &[Value]) -> Option<(&Value, &Value)> {
 
 #[test]
 fn write_in_the_console_creates_one_trace() {
-    let mut site = Site::new();
-    site.up(&["raft"]);
-    let console = Console::of(&site);
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["raft"]);
+    let console = Console::of(&sandbox);
     let put = || console.run("raft put greeting hello");
     let (.., id) = eventually("the key is written", || {
         Some(put()).filter(|(_, failure, _)| failure.is_none())
@@ -54,14 +54,14 @@ fn write_in_the_console_creates_one_trace() {
     assert_eq!((&root["name"], &root["service"]), (&json!("raft put"), &json!("console")));
     assert_eq!(root["attributes"]["ensemble.action"], "raft put greeting hello");
     assert!(root["parent_id"].is_null() && root["error"].is_null(), "{root}");
-    let (commit, asked) = committed_put(&spans).expect("a request and its commit");
-    assert_eq!((&asked["parent_id"], &asked["node"]), (&root["span_id"], &commit["node"]));
+    let (commit, request) = committed_put(&spans).expect("a request and its commit");
+    assert_eq!((&request["parent_id"], &request["node"]), (&root["span_id"], &commit["node"]));
     // All processes have the same clock, so the call lies within the command.
     let times = |span: &Value| {
         let start = span["start"].as_f64().expect("a time");
         (start, start + span["duration_us"].as_f64().expect("a time") / 1e3)
     };
-    let ((from, to), (began, ended)) = (times(root), times(asked));
+    let ((from, to), (began, ended)) = (times(root), times(request));
     assert!(from <= began && began <= ended && ended <= to + 0.01, "{spans:#?}");
     // The client knows the leader. A busy machine may cause an election in between, so this waits
     // for six commands in a row without a redirect, which a client that guesses does not achieve.
@@ -94,10 +94,10 @@ fn collector() -> (Runtime, Collector) {
 #[test]
 fn another_collector_receives_every_span_once() {
     let (_runtime, collector) = collector();
-    let mut site = Site::new();
-    site.variables.push(("OTEL_EXPORTER_OTLP_ENDPOINT".to_owned(), collector.url()));
-    site.up(&[]);
-    let console = Console::of(&site);
+    let mut sandbox = Sandbox::new();
+    sandbox.variables.push(("OTEL_EXPORTER_OTLP_ENDPOINT".to_owned(), collector.url()));
+    sandbox.up(&[]);
+    let console = Console::of(&sandbox);
     let forward = || {
         let (.., id) = eventually("the request succeeds", || {
             Some(console.run("overlay forward hello")).filter(|(_, failure, _)| failure.is_none())
@@ -119,12 +119,12 @@ fn another_collector_receives_every_span_once() {
 #[test]
 fn spans_are_received_over_tls_and_forwarded() {
     let (_runtime, collector) = collector();
-    let mut site = Site::new();
-    site.succeed(&["certs"]);
-    site.variables.push(("CONSOLE_FORWARD".to_owned(), collector.url()));
-    site.up(&["--tls"]);
+    let mut sandbox = Sandbox::new();
+    sandbox.succeed(&["certs"]);
+    sandbox.variables.push(("CONSOLE_FORWARD".to_owned(), collector.url()));
+    sandbox.up(&["--tls"]);
     eventually("a response is complete", || {
-        site.run(&["overlay", "forward", "hello"]).status.success().then_some(())
+        sandbox.run(&["overlay", "forward", "hello"]).status.success().then_some(())
     });
     eventually("the spans of all processes have arrived", || {
         let spans = collector.spans();

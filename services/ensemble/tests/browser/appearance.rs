@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::page::Page;
-use crate::site::eventually;
+use crate::sandbox::eventually;
 
 /// Returns the texts whose contrast is too low. The background of a text in an SVG is the first
 /// shape under its centre.
@@ -68,19 +68,19 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
 
 /// Waits until the first guarantees are checked, and none is violated.
 fn check_guarantees(cluster: &Cluster, page: &Page) {
-    const HOLD: &str = "
+    const ALL_PASS: &str = "
         const all = [...document.querySelectorAll('#guarantees > li')];
-        const of = (system) => all.filter((each) => each.dataset.state === 'holds'
+        const of = (system) => all.filter((each) => each.dataset.state === 'passed'
           && each.querySelector('.tag').textContent === system).length;
         return of('Overlay') >= 1 && of('Raft') >= 5 && of('Chord') >= 1
-          && all.every((each) => each.dataset.state !== 'broken');";
+          && all.every((each) => each.dataset.state !== 'failed');";
     page.visit("guarantees");
-    eventually("guarantees hold, and none is violated", || {
+    eventually("the checks pass, and none fails", || {
         // Guarantees are checked on changes, so something must change.
-        cluster.site.succeed(&["raft", "put", "key", "value"]);
-        (page.run(HOLD, &[]) == true).then_some(())
+        cluster.sandbox.succeed(&["raft", "put", "key", "value"]);
+        (page.run(ALL_PASS, &[]) == true).then_some(())
     });
-    page.expect_text("#guarantee-summary", "guarantees hold");
+    page.expect_text("#guarantee-summary", "checks passed");
 }
 
 /// Runs a command in every view.
@@ -105,8 +105,8 @@ fn visit(page: &Page, view: &str) {
         "panel" => {
             page.visit("overview");
             page.click("#overview [data-node='raft/1']");
-            page.run("document.querySelector('[data-fault=cut]').open = true;", &[]);
-            page.expect("#break-direction");
+            page.run("document.querySelector('[data-fault=partition]').open = true;", &[]);
+            page.expect("#fault-direction");
         }
         "chord" => {
             page.visit("chord");
@@ -150,7 +150,7 @@ fn inspect(page: &Page, name: &str, problems: &mut String) {
     if sizes[0].as_u64() > sizes[1].as_u64() {
         report(format!("wider than the screen: {sizes}"));
     }
-    list(&page.run(CUT, &[])).iter().for_each(|cut| report(format!("cut off: {cut}")));
+    list(&page.run(CLIPPED, &[])).iter().for_each(|text| report(format!("clipped: {text}")));
     if !name.contains("3840") {
         list(&page.run(LOW_CONTRAST, &[]))
             .iter()
@@ -189,18 +189,18 @@ fn unnamed_controls(page: &Page) -> Vec<Value> {
 }
 
 /// Returns the texts that extend beyond their picture.
-const CUT: &str = "
-    const cut = [];
+const CLIPPED: &str = "
+    const clipped = [];
     for (const picture of document.querySelectorAll('main svg.picture')) {
       const frame = picture.closest('.frame').getBoundingClientRect();
       for (const text of picture.querySelectorAll('text')) {
         const box = text.getBoundingClientRect();
         if (box.width === 0 || getComputedStyle(text).visibility === 'hidden') continue;
         if (box.left < frame.left - 2 || box.right > frame.right + 2 || box.top < frame.top - 2
-          || box.bottom > frame.bottom + 2) cut.push(`${picture.id}: ${text.textContent}`);
+          || box.bottom > frame.bottom + 2) clipped.push(`${picture.id}: ${text.textContent}`);
       }
     }
-    return cut;";
+    return clipped;";
 
 fn list(value: &Value) -> Vec<Value> {
     value.as_array().expect("a list").clone()

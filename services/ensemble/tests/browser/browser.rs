@@ -89,10 +89,11 @@ impl Page {
     /// Sends a command that may fail.
     pub(crate) fn try_post(&self, path: &str, body: &Value) -> Result<Value, CommandError> {
         let path = format!("/session{}{path}", self.session);
-        let (status, answer) = http::request(&self.address, "POST", &path, Some(&body.to_string()))
-            .expect("chromedriver answers");
-        let answer: Value = serde_json::from_str(&answer).expect("JSON");
-        let value = &answer["value"];
+        let (status, response) =
+            http::request(&self.address, "POST", &path, Some(&body.to_string()))
+                .expect("chromedriver responds");
+        let response: Value = serde_json::from_str(&response).expect("JSON");
+        let value = &response["value"];
         if status == 200 {
             return Ok(value.clone());
         }

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::page::Page;
 
-const NODES: &str = "[...document.querySelectorAll('#chord-circle .token')]";
+const NODES: &str = "[...document.querySelectorAll('#chord-circle .glyph')]";
 
 pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     cluster.start_console(&[]);
@@ -35,7 +35,7 @@ fn check_ids(cluster: &Cluster, page: &Page) -> BTreeSet<String> {
     let shown = shown.as_array().expect("a list").iter();
     let shown = shown.map(|id| id.as_str().expect("text").to_owned()).collect::<BTreeSet<_>>();
     let endpoints = cluster.endpoints("chord-1");
-    let listed = cluster.site.succeed(&["chord", "--endpoints", &endpoints, "ring"]);
+    let listed = cluster.sandbox.succeed(&["chord", "--endpoints", &endpoints, "ring"]);
     for id in &shown {
         assert!(listed.contains(id.as_str()), "{id} is not in {listed}");
     }
@@ -52,7 +52,7 @@ fn run_commands(cluster: &Cluster, page: &Page) {
     page.expect_text("#chord-path li:first-child", "entry node");
     let endpoints = cluster.endpoints("chord-");
     let nodes = endpoints.split_once(',').expect("the registry and nodes").1;
-    let found = cluster.site.succeed(&["chord", "--endpoints", nodes, "find", "Minsk"]);
+    let found = cluster.sandbox.succeed(&["chord", "--endpoints", nodes, "find", "Minsk"]);
     assert_eq!(found, "Belarus");
     page.command("chord find Minsk", "Belarus");
     page.expect("#chord-circle .key-marker");

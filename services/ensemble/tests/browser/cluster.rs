@@ -8,7 +8,7 @@ use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 use tokio::runtime::Runtime;
 use tonic::Code;
 
-use crate::site::{Site, eventually, free_ports};
+use crate::sandbox::{Sandbox, eventually, free_ports};
 
 /// The services: the overlay, Raft, and Chord with its registry first.
 fn services() -> Vec<String> {
@@ -22,7 +22,7 @@ fn services() -> Vec<String> {
 pub(crate) struct Cluster {
     /// The first field, because it must be dropped before the processes that it observes.
     pub(crate) console: Console,
-    pub(crate) site: Site,
+    pub(crate) sandbox: Sandbox,
     service_ports: Vec<(String, u16)>,
     /// The port for `start_extra_node`.
     extra_port: u16,
@@ -45,29 +45,29 @@ pub(crate) struct Process(Child);
 impl Cluster {
     /// Starts the three systems with fault injection, and waits until all processes serve.
     pub(crate) fn start() -> Self {
-        let mut site = Site::new();
+        let mut sandbox = Sandbox::new();
         // Ids of 64 bits test that the page does not use JavaScript's inexact numbers for them.
-        site.variables.push(("CHORD_BITS".to_owned(), "64".to_owned()));
+        sandbox.variables.push(("CHORD_BITS".to_owned(), "64".to_owned()));
         let services = services();
         let ports = free_ports(services.len() + 3);
         let [address, traces] = [0, 1].map(|at| format!("127.0.0.1:{}", ports[at]));
         let service_ports: Vec<_> = services.into_iter().zip(ports[3..].to_vec()).collect();
         for (service, port) in &service_ports {
             let variable = service.to_uppercase().replace('-', "_") + "_PORT";
-            site.variables.push((variable, port.to_string()));
+            sandbox.variables.push((variable, port.to_string()));
         }
         let spans = format!("http://{traces}");
-        site.variables.push(("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT".to_owned(), spans));
-        site.up(&["overlay", "raft", "chord"]);
+        sandbox.variables.push(("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT".to_owned(), spans));
+        sandbox.up(&["overlay", "raft", "chord"]);
         let console = Console { process: None, address, traces };
         let runtime = Runtime::new().expect("a runtime");
-        Self { console, site, service_ports, extra_port: ports[2], runtime }
+        Self { console, sandbox, service_ports, extra_port: ports[2], runtime }
     }
 
     /// Replaces the console by a new one without history.
     pub(crate) fn start_console(&mut self, variables: &[(&str, &str)]) {
         self.console.kill();
-        let mut command = self.site.command(&["role", "console"]);
+        let mut command = self.sandbox.command(&["role", "console"]);
         let nodes = self.nodes("");
         let console = &mut self.console;
         command
@@ -95,7 +95,7 @@ impl Cluster {
 
     /// Starts a Raft cluster of one node, without fault injection.
     pub(crate) fn start_extra_node(&self, id: &str) -> Process {
-        let mut command = self.site.command(&["role", "raft-node"]);
+        let mut command = self.sandbox.command(&["role", "raft-node"]);
         command
             .env_clear()
             .env("RAFT_ID", id)
@@ -104,11 +104,11 @@ impl Cluster {
         Process::start(&mut command)
     }
 
-    /// Removes all faults, and waits until all processes serve.
-    pub(crate) fn remove_faults(&mut self) {
+    /// Heals all faults, and waits until all processes serve.
+    pub(crate) fn heal_faults(&mut self) {
         for (service, port) in &self.service_ports {
             let address = format!("http://127.0.0.1:{port}");
-            eventually(&format!("faults of {service} are removed"), || {
+            eventually(&format!("faults of {service} are healed"), || {
                 self.runtime.block_on(async {
                     let mut faults = FaultServiceClient::connect(address.clone()).await.ok()?;
                     match faults.heal(HealRequest {}).await {
@@ -119,7 +119,7 @@ impl Cluster {
                 })
             });
         }
-        self.site.wait_until_healthy();
+        self.sandbox.wait_until_healthy();
     }
 
     /// The addresses of the services with this prefix, for `--endpoints`.

@@ -1,5 +1,5 @@
 // A function body that runs in the page: returns the texts whose contrast is too low.
-const LEAST = 4.5;
+const MIN_CONTRAST = 4.5;
 const numbers = (colour) => {
   const [a, b, c, alpha = 1] = (colour.match(/-?[\d.]+(e-?\d+)?/g) ?? []).map(Number);
   return colour.startsWith("color(") ? [a * 255, b * 255, c * 255, alpha] : [a, b, c, alpha];
@@ -70,7 +70,7 @@ while (walker.nextNode()) {
   const own = numbers(drawn ? style.fill : style.color);
   const ink = over([...own.slice(0, 3), own[3] * opacity(element)], behind);
   const ratio = contrast(ink, behind);
-  if (ratio < LEAST) {
+  if (ratio < MIN_CONTRAST) {
     const name = element.getAttribute("class") ?? element.closest("[class]")?.className;
     found.add(`${ratio.toFixed(1)} ${element.tagName}.${name} “${text.data.trim().slice(0, 40)}” `
       + `${ink.slice(0, 3).map(Math.round)} on ${behind.slice(0, 3).map(Math.round)}`);

@@ -1,25 +1,25 @@
 //! Tests the console's page in a real browser against real processes.
 //!
 //! All scenarios share one cluster and one Chromium, and run one after another. Each starts its own
-//! console, and all faults are removed before it. `scripts/e2e` runs them. `cargo test` does not,
+//! console, and all faults are healed before it. `scripts/e2e` runs them. `cargo test` does not,
 //! because they need Chromium and take minutes. To run those whose name contains WORD:
 //!
 //!     cargo test --workspace --test browser [-- WORD]
 
 mod appearance;
-mod breaks;
 mod browser;
 mod chord;
 mod cluster;
+mod faults;
 mod http;
 mod overlay;
 mod overview;
 mod page;
 mod raft;
-mod session;
-#[path = "../binary/site.rs"]
+#[path = "../binary/sandbox.rs"]
 #[allow(dead_code, reason = "the tests of the binary use the rest")]
-mod site;
+mod sandbox;
+mod session;
 mod untrusted;
 
 use std::panic::{self, AssertUnwindSafe};
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
             scenario(&mut cluster, &mut page);
             page.assert_no_errors();
         }));
-        cluster.remove_faults();
+        cluster.heal_faults();
         let (count, word) =
             if outcome.is_ok() { (&mut passed, "ok") } else { (&mut failed, "FAILED") };
         *count += 1;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::page::Page;
-use crate::site::eventually;
+use crate::sandbox::eventually;
 
 /// Records the positions of all animated messages, frame by frame.
 const RECORD_FLIGHTS: &str = "
@@ -20,7 +20,7 @@ const RECORD_FLIGHTS: &str = "
     record();";
 /// Whether requests and responses have moved.
 const HAVE_MOVED: &str = "
-    return ['request', 'answer'].every((kind) => [...window.flights].some(([dot, places]) =>
+    return ['request', 'response'].every((kind) => [...window.flights].some(([dot, places]) =>
       places.size > 1 && dot.classList.contains(`flight-${kind}`)));";
 
 pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
@@ -41,8 +41,13 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
 fn forward(cluster: &Cluster, page: &Page) {
     page.run(RECORD_FLIGHTS, &[]);
     let count = "overlay forward --operation word-count";
-    let expected =
-        cluster.site.succeed(&["overlay", "forward", "--operation", "word-count", "one two three"]);
+    let expected = cluster.sandbox.succeed(&[
+        "overlay",
+        "forward",
+        "--operation",
+        "word-count",
+        "one two three",
+    ]);
     page.command(&format!("{count} 'one two three'"), expected.trim());
     page.expect_text("#overlay-feed", "one two three");
     // A slow page may draw a message only once, so there are several.
@@ -54,7 +59,7 @@ fn forward(cluster: &Cluster, page: &Page) {
     // The page knows the requests of other clients from their traces.
     page.run("window.flights.clear();", &[]);
     eventually("requests of others move", || {
-        cluster.site.succeed(&["overlay", "forward", "hello"]);
+        cluster.sandbox.succeed(&["overlay", "forward", "hello"]);
         page.run_frames(30);
         (page.run(HAVE_MOVED, &[]) == true).then_some(())
     });
@@ -65,12 +70,12 @@ fn forward(cluster: &Cluster, page: &Page) {
 
 /// A partial response names the missing processes, and a complete one names its detours.
 fn forward_with_faults(cluster: &Cluster, page: &Page) {
-    inject(cluster, &json!({ "node": "overlay/B", "fault": "cut", "peers": ["C"] }));
-    page.expect("#overlay-graph [data-edge='B–C'][data-cut]");
+    inject(cluster, &json!({ "node": "overlay/B", "fault": "partition", "peers": ["C"] }));
+    page.expect("#overlay-graph [data-edge='B–C'][data-partitioned]");
     page.command("overlay forward hello", "missing: C");
     inject(cluster, &json!({ "node": "overlay/B", "fault": "heal" }));
-    page.expect_gone("#overlay-graph [data-edge='B–C'][data-cut]");
-    inject(cluster, &json!({ "node": "overlay/A", "fault": "cut", "peers": ["E"] }));
+    page.expect_gone("#overlay-graph [data-edge='B–C'][data-partitioned]");
+    inject(cluster, &json!({ "node": "overlay/A", "fault": "partition", "peers": ["E"] }));
     eventually("the team is reached through another process", || {
         page.command("overlay forward hello", "processed");
         let text = "return document.getElementById('command-output').textContent;";
@@ -83,7 +88,7 @@ fn forward_with_faults(cluster: &Cluster, page: &Page) {
 fn inject(cluster: &Cluster, fault: &Value) {
     let fault = Some(fault.to_string());
     let response =
-        crate::http::request(&cluster.console.address, "POST", "/break", fault.as_deref());
+        crate::http::request(&cluster.console.address, "POST", "/faults", fault.as_deref());
     assert_eq!(response.expect("a response").0, 200);
 }
 

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::breaks;
 use crate::cluster::Cluster;
+use crate::faults;
 use crate::page::Page;
 
 pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
@@ -19,13 +19,13 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
         "const box = (css) => document.querySelector(css).getBoundingClientRect();
          const inside = (a, b) => a.left >= b.left && a.right <= b.right && a.top >= b.top
            && a.bottom <= b.bottom;
-         const room = box(`[data-box='room 127.0.0.1'] > rect`);
-         const tokens = [...document.querySelectorAll('#overview .token')];
-         return tokens.length === 18 && tokens.every((token) => {
-           const system = token.dataset.node.split('/')[0];
+         const host = box(`[data-box='host 127.0.0.1'] > rect`);
+         const glyphs = [...document.querySelectorAll('#overview .glyph')];
+         return glyphs.length === 18 && glyphs.every((glyph) => {
+           const system = glyph.dataset.node.split('/')[0];
            const group = box(`[data-box='group 127.0.0.1 ${system}'] > rect`);
-           const body = token.querySelector('.token-body').getBoundingClientRect();
-           return inside(body, group) && inside(group, room);
+           const body = glyph.querySelector('.glyph-body').getBoundingClientRect();
+           return inside(body, group) && inside(group, host);
          });",
         &[],
     );
@@ -34,8 +34,8 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     // With the overlay alone, the order of the keyboard focus is known.
     cluster.start_console(&[("CONSOLE_NODES", &cluster.nodes("overlay-"))]);
     page.open(&cluster.console.address);
-    breaks::test_fault_menu(cluster, page);
-    breaks::test_lost_console(cluster, page);
+    faults::test_fault_menu(cluster, page);
+    faults::test_lost_console(cluster, page);
 }
 
 /// A started node appears, a stopped one is marked, and another node at its address replaces it.
@@ -69,11 +69,11 @@ fn check_roles(page: &Page) {
         ("overlay/C", "worker"),
         ("chord/registry", "registry"),
     ] {
-        page.expect_text(&format!("#overview [data-node='{key}'] .token-role"), role);
+        page.expect_text(&format!("#overview [data-node='{key}'] .glyph-role"), role);
     }
-    page.expect("#overview [data-node='overlay/A'][data-leads] .token-crown");
+    page.expect("#overview [data-node='overlay/A'][data-leads] .glyph-crown");
     let crowned = page.run(
-        "return [...document.querySelectorAll(`#overview [data-node^='overlay/'] .token-crown`)]
+        "return [...document.querySelectorAll(`#overview [data-node^='overlay/'] .glyph-crown`)]
            .filter((each) => getComputedStyle(each).visibility === 'visible').length;",
         &[],
     );
@@ -82,17 +82,17 @@ fn check_roles(page: &Page) {
 
 /// A stopped process is marked as unreachable until it is started again.
 fn stop(cluster: &Cluster, page: &Page) {
-    let token = "#overview [data-node='overlay/E']";
-    cluster.site.succeed(&["stop", "overlay-e"]);
-    page.expect(&format!("{token}[data-health=unreachable]"));
+    let glyph = "#overview [data-node='overlay/E']";
+    cluster.sandbox.succeed(&["stop", "overlay-e"]);
+    page.expect(&format!("{glyph}[data-health=unreachable]"));
     page.wait_until(
         "it has a mark and a dashed outline",
         "const of = (css) => getComputedStyle(document.querySelector(`${arguments[0]} ${css}`));
-         return of('.token-ill').visibility === 'visible'
-           && of('.token-body').strokeDasharray !== 'none';",
-        &[json!(token)],
+         return of('.glyph-unreachable').visibility === 'visible'
+           && of('.glyph-body').strokeDasharray !== 'none';",
+        &[json!(glyph)],
     );
-    cluster.site.succeed(&["start", "overlay-e"]);
-    page.expect(&format!("{token}[data-health=serving]"));
+    cluster.sandbox.succeed(&["start", "overlay-e"]);
+    page.expect(&format!("{glyph}[data-health=serving]"));
     page.expect_text("#overview-summary", "all serving");
 }

@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
 pub(crate) use crate::browser::Page;
-use crate::site::eventually;
+use crate::sandbox::eventually;
 
 /// The timeout of each check, in milliseconds. Only a failure takes so long.
 const TIMEOUT_MS: u64 = 240_000;

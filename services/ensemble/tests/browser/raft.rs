@@ -9,7 +9,7 @@ use crate::page::{Page, keys};
 use crate::untrusted;
 
 /// The node that the view shows as the leader.
-const LEADER: &str = "document.querySelector('#raft-ring .token[data-leads]')?.dataset.node";
+const LEADER: &str = "document.querySelector('#raft-ring .glyph[data-leads]')?.dataset.node";
 
 pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     cluster.start_console(&[]);
@@ -17,8 +17,8 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.visit("raft");
     page.wait_until(
         "five serving nodes and one leader",
-        "return document.querySelectorAll('#raft-ring .token[data-health=serving]').length === 5
-           && document.querySelectorAll('#raft-ring .token[data-leads]').length === 1;",
+        "return document.querySelectorAll('#raft-ring .glyph[data-health=serving]').length === 5
+           && document.querySelectorAll('#raft-ring .glyph[data-leads]').length === 1;",
         &[],
     );
     run_commands(cluster, page);
@@ -30,7 +30,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
 fn run_commands(cluster: &Cluster, page: &Page) {
     let endpoints = cluster.endpoints("raft");
     let raft = |arguments: &[&str]| {
-        cluster.site.run(&[&["raft", "--endpoints", &endpoints], arguments].concat())
+        cluster.sandbox.run(&[&["raft", "--endpoints", &endpoints], arguments].concat())
     };
     let keys =
         "/([0-9]+) keys? in the store/.exec(document.getElementById('raft-facts').textContent)";
@@ -62,32 +62,32 @@ fn run_commands(cluster: &Cluster, page: &Page) {
 fn suspend_leader(page: &Page) -> String {
     let before = page.wait_until("there is a leader", &format!("return {LEADER};"), &[]);
     let before = before.as_str().expect("a key").to_owned();
-    let token = format!("#raft-ring [data-node='{before}']");
-    page.click(&token);
-    page.click("#break-suspend-open");
-    page.fill("#break-seconds", "8");
-    page.click("#break-suspend");
-    page.expect_text("#break-result", "Done: suspend");
-    page.expect_text("#break-marks", "suspended");
-    page.expect(&format!("{token}[data-broken] .token-mark"));
-    page.expect_text(&format!("{token} .token-fault"), "suspended");
+    let glyph = format!("#raft-ring [data-node='{before}']");
+    page.click(&glyph);
+    page.click("#fault-suspend-open");
+    page.fill("#fault-seconds", "8");
+    page.click("#fault-suspend");
+    page.expect_text("#fault-result", "Done: suspend");
+    page.expect_text("#fault-list", "suspended");
+    page.expect(&format!("{glyph}[data-faulty] .glyph-mark"));
+    page.expect_text(&format!("{glyph} .glyph-fault"), "suspended");
     let after = page.wait_until(
         "there is another leader",
         &format!("const leader = {LEADER}; return leader && leader !== arguments[0] ? leader : 0;"),
         &[json!(before)],
     );
     page.expect_text("#raft-feed", "became leader in term");
-    page.expect_gone("#break-marks li");
+    page.expect_gone("#fault-list li");
     page.wait_until(
         "its fault mark disappears",
-        "return !document.querySelector(arguments[0]).hasAttribute('data-broken');",
-        &[json!(token)],
+        "return !document.querySelector(arguments[0]).hasAttribute('data-faulty');",
+        &[json!(glyph)],
     );
     page.wait_until(
         "it becomes a follower",
         "return document.querySelector(arguments[0]).dataset.role === 'follower'
            && document.querySelector(arguments[0]).dataset.health === 'serving';",
-        &[json!(token)],
+        &[json!(glyph)],
     );
     page.click("#panel-close");
     // A long timeline leaves out labels that would overlap.
@@ -166,12 +166,12 @@ fn save_and_open(page: &Page, after: &str) {
     find_earlier_leader(page, after);
     page.click("#go-live");
     page.expect_text("#connection", "Live");
-    let wrong = page.downloads().join("wrong.json");
-    fs::write(&wrong, "{}").expect("written");
-    page.upload("#open-file", &wrong);
+    let invalid = page.downloads().join("wrong.json");
+    fs::write(&invalid, "{}").expect("written");
+    page.upload("#open-file", &invalid);
     page.expect_text("#history-error", "wrong.json: The file is not a saved history");
-    fs::write(&wrong, old.replacen("\"version\":2", "\"version\":1", 1)).expect("written");
-    page.upload("#open-file", &wrong);
+    fs::write(&invalid, old.replacen("\"version\":3", "\"version\":1", 1)).expect("written");
+    page.upload("#open-file", &invalid);
     page.expect_text("#history-error", "wrong.json: The file has version 1");
     page.expect_text("#connection", "Live");
 }

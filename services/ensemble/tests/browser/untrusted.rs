@@ -17,14 +17,14 @@ pub(crate) fn quoted() -> String {
 
 /// Fails if the text created an element or ran a script.
 pub(crate) fn assert_not_executed(page: &Page) {
-    let made = page.run(
+    let injected = page.run(
         "return [...document.querySelectorAll('main *, #panel *, dialog *')]
            .filter((each) => ['IMG', 'SCRIPT', 'IFRAME', 'B2'].includes(each.tagName.toUpperCase())
              || [...each.attributes].some(({ name }) => name.startsWith('on')))
            .map((each) => each.outerHTML).concat(window.ran ? ['a script ran'] : []);",
         &[],
     );
-    assert_eq!(made, json!([]));
+    assert_eq!(injected, json!([]));
 }
 
 /// A saved history in which every value is hostile.
@@ -34,7 +34,8 @@ fn hostile_history() -> Value {
         json!({
             "key": key, "system": key.split('/').next(), "role": role, "name": TEXT,
             "address": TEXT, "host": TEXT, "health": TEXT, "since": TEXT, "started": -1,
-            "faults_on": true, "faults": { "cut": [{ "peers": [TEXT, long], "direction": TEXT }],
+            "faults_on": true,
+            "faults": { "partitions": [{ "peers": [TEXT, long], "direction": TEXT }],
                 "delay": [TEXT, null], "drop": 1e308 }, "traffic": { TEXT: { "sent": 1e308 } },
             "view": view,
         })
@@ -76,13 +77,13 @@ fn hostile_history() -> Value {
         json!(null),
         json!([]),
     ]);
-    let guarantee = json!({ "id": TEXT, "system": TEXT, "title": TEXT, "holds": false, "since": 1,
+    let guarantee = json!({ "id": TEXT, "system": TEXT, "title": TEXT, "passed": false, "since": 1,
         "checked": 1e308, "evidence": [TEXT, long, null, 7] });
     let event = json!({ "at": 2, "node": format!("raft/{TEXT}"), "text": TEXT });
     let act = json!({ "at": 2, "system": "overlay", "text": TEXT, "ok": false, "trace_id": TEXT,
-        "answer": { "visits": [{ "process": TEXT, "parent": TEXT }], "path": TEXT } });
+        "response": { "visits": [{ "process": TEXT, "parent": TEXT }], "path": TEXT } });
     json!({
-        "kind": "ensemble-console-history", "version": 2, "from": 1, "to": 3,
+        "kind": "ensemble-console-history", "version": 3, "from": 1, "to": 3,
         "snapshot": { "at": 1, "nodes": nodes, "guarantees": [guarantee, 7], "spans": TEXT },
         "frames": [{ "at": 2, "nodes": TEXT, "gone": [7, null], "events": [event, 7],
             "actions": [act, null] }, { "at": 3 }],
@@ -99,7 +100,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.expect_text("#connection", "File <b2>.json");
     page.run("document.getElementById('scrubber').focus();", &[]);
     page.press(keys::END);
-    page.expect_text("#guarantee-summary", "1 guarantee violated");
+    page.expect_text("#guarantee-summary", "1 check failed");
     page.expect_text("#feed", TEXT);
     let views = ["overview", "overlay", "raft", "chord", "guarantees", "%3Cimg%20src=x%3E"];
     for view in views {
@@ -117,12 +118,12 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
         );
         page.run_frames(3);
         assert_not_executed(page);
-        // The number of tokens may change while the view is drawn.
+        // The number of glyphs may change while the view is drawn.
         for at in 0.. {
             let is_there = page.run(
-                "const token = document.querySelectorAll('main .token')[arguments[0]];
-                 token?.dispatchEvent(new MouseEvent('click', { bubbles: true }));
-                 return token !== undefined;",
+                "const glyph = document.querySelectorAll('main .glyph')[arguments[0]];
+                 glyph?.dispatchEvent(new MouseEvent('click', { bubbles: true }));
+                 return glyph !== undefined;",
                 &[json!(at)],
             );
             if is_there != true {

@@ -99,7 +99,7 @@ fn guarantees_hold_in_simulation() {
         let known = union_of_stores(&group, &[]);
         group.run_until(SECOND * 20, |_, _| ());
         // A healed network still delays messages, which can raise a suspicion at any moment.
-        group.set_fault_profile(FaultProfile::calm());
+        group.set_fault_profile(FaultProfile::reliable());
         group.run_until(SECOND * 30, |_, _| ());
         assert_complete(&group, nodes);
         let expected = union_of_stores(&group, &known);
@@ -109,7 +109,7 @@ fn guarantees_hold_in_simulation() {
             assert_eq!(all, expected, "{node}");
         }
         delivered += known.len();
-        partitions += group.counts().cuts;
+        partitions += group.counts().partitions;
         crashes += group.counts().crashes;
     }
     let is_severe = delivered > 3_000 && partitions > 300 && crashes > 300;
@@ -124,7 +124,7 @@ fn no_member_is_declared_down_in_an_hour_of_loss() {
     };
     let before = identities(&group);
     let latency = Duration::from_millis(1)..=Duration::from_millis(10);
-    group.set_fault_profile(FaultProfile { loss: 0.2, latency, ..FaultProfile::calm() });
+    group.set_fault_profile(FaultProfile { loss: 0.2, latency, ..FaultProfile::reliable() });
     group.run_until(SECOND * 3_600, |_, step| {
         let false_positive = step
             .notifications
@@ -157,7 +157,7 @@ fn all_members_detect_a_crash_in_two_seconds() {
     for seed in 0..50 {
         // The connections of a killed process break.
         let mut group = joined_group(seed, 5);
-        group.set_fault_profile(FaultProfile { hint: 1.0, ..FaultProfile::calm() });
+        group.set_fault_profile(FaultProfile { hint: 1.0, ..FaultProfile::reliable() });
         group.crash(NodeId(2));
         let time = time_to_detect(&mut group, 5);
         assert!(time < SECOND * 2, "{time:?}");
@@ -430,7 +430,7 @@ struct Publishing;
 impl Scenario for Publishing {
     type Protocol = Gossip;
 
-    fn make(node: NodeId, _: Vec<Infallible>, seed: u64) -> Gossip {
+    fn create(node: NodeId, _: Vec<Infallible>, seed: u64) -> Gossip {
         let seeds = BTreeMap::from([(NodeId(1), "node-n1".into())]);
         Gossip::new(Config::default(), member(node, 0), seeds, seed)
     }

@@ -97,7 +97,7 @@ impl Model for Group {
     /// anti-entropy runs.
     const CRASH_INTERVAL: Duration = Duration::from_secs(4);
     /// Anti-entropy runs once per second.
-    const REST: Duration = Duration::from_secs(5);
+    const SETTLE_TIME: Duration = Duration::from_secs(5);
 
     fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Gossip {
         STARTS.set(STARTS.get() + 1);
@@ -122,7 +122,7 @@ impl Model for Group {
         let Notification::Published(request_id, spread) = notification else { return None };
         let version = format!("{:?}", spread.version);
         let response = json!({ "version": version, "members": spread.reached.len() });
-        Some((*request_id, Outcome::Answered(response)))
+        Some((*request_id, Outcome::Succeeded(response)))
     }
 
     fn read(&self, node: NodeId, gossip: &Gossip) -> Vec<(&'static str, Value, Value)> {

@@ -15,7 +15,7 @@ macro_rules! systems {
         pub static COMMANDS: &[&Commands] = &[$(&$system::COMMANDS,)*];
         /// The page of each system in the console.
         pub static PANELS: &[&Panel] = &[$(&$system::PANEL,)*];
-        /// What `ensemble test` does with each system.
+        /// The workload of `ensemble test` for each system.
         pub static WORKLOADS: &[&Workload] = &[$(&$system::WORKLOAD,)*];
     };
 }
@@ -24,11 +24,11 @@ macro_rules! systems {
 pub static FILES: &[(&str, &str)] =
     &[("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS)];
 
-/// Returns what `ensemble up` says when it has started a role with these settings.
-pub type Notifications = fn(&str, &Environment) -> Vec<&'static str>;
+/// Returns the messages that `ensemble up` prints after it has started a role with these settings.
+pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 
-/// The systems that have such notices.
-pub static NOTICES: &[Notifications] = &[tasks::notifications];
+/// The systems that have such messages.
+pub static WARNINGS: &[Warnings] = &[tasks::warnings];
 
 systems! {
     overlay,

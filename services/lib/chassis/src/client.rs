@@ -1,4 +1,10 @@
 //! The client side: connections to other processes, retries and deadlines.
+//!
+//! - `any_node.rs`: a client that fails over between equivalent nodes.
+//! - `backoff.rs`: exponential backoff with jitter.
+//! - `channel.rs`: gRPC connections, in clear text or with mutual TLS, and their errors.
+//! - `health.rs`: checks the health of another process.
+//! - `inject.rs`: injects faults into another process.
 
 mod any_node;
 mod backoff;

@@ -1,5 +1,13 @@
 //! The driver, which runs a protocol with a real clock, disk and network.
+//!
+//! - `event_loop.rs`: passes inputs to the protocol and performs its effects. Start here.
+//! - `faults.rs`: the injected faults that the loop applies to messages.
+//! - `inbox.rs`: the bounded queue of inputs.
+//! - `pending_requests.rs`: matches outcomes to the callers that wait for them.
+//! - `timers.rs`: the armed timers.
 
 pub(crate) mod event_loop;
 pub(crate) mod faults;
-pub(crate) mod pending;
+pub(crate) mod inbox;
+pub(crate) mod pending_requests;
+mod timers;

@@ -5,12 +5,12 @@
 //! - A link opens with the first message and closes after a minute without messages. Whichever node
 //!   opens it, both use it.
 //! - Messages arrive in order and at most once while a link lasts. When it breaks or the other node
-//!   stops, the messages on their way are lost, and the protocol receives [`Input::Unreachable`].
-//! - A node that is not reachable is tried again with a growing pause, but only while there are
-//!   messages for it.
+//!   stops, the messages in flight are lost, and the protocol receives [`Input::Unreachable`].
+//! - An unreachable node is retried with exponential backoff, but only while there are messages
+//!   for it.
 //! - A node of another system, version, cluster or installation is rejected, and so is one whose id
 //!   or name belongs to another running node. Both nodes log it. [`Hooks`] can check more.
-//! - A node may return at another address, once the old one no longer answers.
+//! - A node may return at another address, once the old one no longer responds.
 //! - A rejection never stops a member: see [`Peers::rejected`].
 //! - There are at most 1,024 links. A new one replaces the least recently used one.
 //!
@@ -19,20 +19,31 @@
 //! Messages are the protocol's own types, encoded by serde as MessagePack with the names of fields
 //! and variants. Nodes with older and newer types work together if
 //!
-//! - a new field has `#[serde(default)]`, and the default is a value that old nodes mean;
+//! - a new field has `#[serde(default)]`, and the default matches the behaviour of old nodes;
 //! - a variant of a message has one named struct, or named fields, and no tuple;
 //! - old nodes can do without a new kind of message, because they ignore it.
 //!
 //! For any other change, raise [`Identity::version`].
+//!
+//! # Files
+//!
+//! - `codec.rs`: encodes messages.
+//! - `handshake.rs`: accepts or rejects a node that opens a link.
+//! - `installation.rs`: distinguishes our nodes from those of another installation.
+//! - `link.rs`: the state of the link to one peer.
+//! - `one_way.rs`: a simpler link, for a system with its own gRPC service.
+//! - `queue.rs`: the bounded send queue of a link.
+//! - `reconnect.rs`: the backoff between connection attempts.
 
+mod codec;
 mod handshake;
 mod installation;
 mod link;
 pub(crate) mod one_way;
 pub(crate) mod queue;
+mod reconnect;
 #[cfg(test)]
 mod tests;
-mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -57,7 +68,7 @@ use tonic_types::StatusExt as _;
 use tracing::{debug, info, warn};
 
 use self::installation::Installation;
-use self::link::{AfterHandshake, Link, StreamId};
+use self::link::{AfterHandshake, PeerLink, StreamId};
 use crate::client::channel::{Connector, reason};
 use crate::server::status::{invalid, status_with_reason};
 use crate::{Chassis, Inbox, Traffic};
@@ -65,20 +76,20 @@ use crate::{Chassis, Inbox, Traffic};
 /// The longest message, in bytes. [`Peers::send`] drops longer ones.
 pub const MESSAGE_LIMIT: usize = 10 << 20;
 
-/// The metadata with the encoded [`pb::Introduction`].
-const INTRODUCTION: &str = "ensemble-peer-bin";
+/// The metadata key of the encoded [`pb::Handshake`].
+const HANDSHAKE_KEY: &str = "ensemble-peer-bin";
 /// A message with its field number and length.
 const FRAME_LIMIT: usize = MESSAGE_LIMIT + 16;
 const LINKS_LIMIT: usize = 1024;
 // On a busy machine, tests need more time.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
-const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 5 });
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 5 });
 /// How often links without messages are closed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
 /// A node that has run for this long counts as a member, even if it is alone.
 const START_PERIOD: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 10 });
-/// How long a rejected newcomer waits for another node that accepts it.
+/// How long a rejected new node waits for another node that accepts it.
 const REJECTION_GRACE: Duration = Duration::from_secs(1);
 
 /// The other node has a newer link already.
@@ -101,7 +112,7 @@ pub struct Peer {
     pub address: String,
 }
 
-/// How a node introduces itself to the others.
+/// The identity that a node presents in the handshake.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The system, such as `tokenring`.
@@ -113,11 +124,11 @@ pub struct Identity {
     /// This node.
     pub me: Peer,
     /// The nodes that its settings name, which identify its installation. `None` accepts nodes of
-    /// every installation, for a system whose [`Hooks`] tell them apart.
+    /// every installation, for a system whose [`Hooks`] distinguish them.
     pub seeds: Option<Vec<Peer>>,
 }
 
-/// What a system adds to its links. `()` adds nothing.
+/// Additional checks and callbacks of a system for its links. `()` has none.
 #[tonic::async_trait]
 pub trait Hooks<P: Protocol>: Send + Sync + 'static {
     /// Checks the identity of a node that opens a link.
@@ -125,9 +136,9 @@ pub trait Hooks<P: Protocol>: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The address of this peer belongs to a node with another id. Returns a request that tells the
-    /// protocol.
-    fn mistaken(&self, _peer: &Peer) -> Option<P::Request> {
+    /// Called when a node with another id listens at the address of this peer. Returns a request
+    /// that informs the protocol.
+    fn on_wrong_node(&self, _peer: &Peer) -> Option<P::Request> {
         None
     }
 }
@@ -139,8 +150,8 @@ pub struct Peers<P: Protocol>(Arc<Shared<P>>);
 
 struct Shared<P: Protocol> {
     identity: Identity,
-    /// Identifies this process, so that others notice a restart.
-    process: u64,
+    /// Identifies this process, so that others detect a restart.
+    instance: u64,
     started: Instant,
     /// Whether this process ever had a link.
     was_linked: AtomicBool,
@@ -151,10 +162,9 @@ struct Shared<P: Protocol> {
     traffic: Traffic,
     inbox: Inbox<P>,
     hooks: Box<dyn Hooks<P>>,
-    links: Mutex<BTreeMap<NodeId, Link>>,
-    /// The number of open streams, and whether this node opens no more.
-    streams: watch::Sender<(usize, bool)>,
-    /// Why another node says that this one must not run.
+    links: Mutex<BTreeMap<NodeId, PeerLink>>,
+    streams: watch::Sender<Streams>,
+    /// The reason why another node rejected the identity of this one.
     rejected: watch::Sender<Option<String>>,
 }
 
@@ -164,26 +174,34 @@ impl<P: Protocol> Clone for Peers<P> {
     }
 }
 
+#[derive(Default)]
+struct Streams {
+    /// The number of open streams.
+    open: usize,
+    /// Whether this node has stopped opening streams.
+    is_closing: bool,
+}
+
 enum DialError {
     /// The other node cannot be reached.
     Unreachable(String),
-    /// It rejected this one, for a reason in upper case.
-    Rejected(String, String),
+    /// It rejected this one. `code` is a constant such as [`OTHER_NODE`].
+    Rejected { code: String, reason: String },
 }
 
 /// Counts a stream while it is open.
-struct OpenStream<'a>(&'a watch::Sender<(usize, bool)>);
+struct OpenStream<'a>(&'a watch::Sender<Streams>);
 
 impl<'a> OpenStream<'a> {
-    fn new(streams: &'a watch::Sender<(usize, bool)>) -> Self {
-        streams.send_modify(|(open, _)| *open += 1);
+    fn new(streams: &'a watch::Sender<Streams>) -> Self {
+        streams.send_modify(|streams| streams.open += 1);
         Self(streams)
     }
 }
 
 impl Drop for OpenStream<'_> {
     fn drop(&mut self) {
-        self.0.send_modify(|(open, _)| *open -= 1);
+        self.0.send_modify(|streams| streams.open -= 1);
     }
 }
 
@@ -196,7 +214,7 @@ where
         Self::with_hooks(chassis, identity, inbox, ())
     }
 
-    /// The same with hooks.
+    /// Like [`Self::new`], with hooks.
     pub fn with_hooks(
         chassis: &Chassis,
         identity: Identity,
@@ -204,7 +222,7 @@ where
         hooks: impl Hooks<P>,
     ) -> Self {
         let (connector, traffic) = (chassis.connector.clone(), chassis.traffic.clone());
-        let peers = Self::with(connector, traffic, identity, inbox, hooks);
+        let peers = Self::from_parts(connector, traffic, identity, inbox, hooks);
         let (mut shutdown, closing) = (chassis.shutdown.clone(), peers.clone());
         tokio::spawn(async move {
             tokio::select! {
@@ -215,7 +233,7 @@ where
         peers
     }
 
-    fn with(
+    fn from_parts(
         connector: Connector,
         traffic: Traffic,
         identity: Identity,
@@ -225,7 +243,7 @@ where
         Self(Arc::new(Shared {
             installation: Mutex::new(Installation::new(&identity)),
             identity,
-            process: crate::seed(),
+            instance: crate::seed(),
             started: Instant::now(),
             was_linked: AtomicBool::new(false),
             reported: Mutex::default(),
@@ -244,15 +262,15 @@ where
         PeerServiceServer::new(self.clone()).max_decoding_message_size(FRAME_LIMIT)
     }
 
-    fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, Link>> {
-        self.0.links.lock().expect("no holder panics")
+    fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerLink>> {
+        self.0.links.lock().expect("not poisoned")
     }
 
     fn installation(&self) -> MutexGuard<'_, Installation> {
-        self.0.installation.lock().expect("no holder panics")
+        self.0.installation.lock().expect("not poisoned")
     }
 
-    /// Says where a node accepts links. Without this, a node can only be sent messages after it has
+    /// Sets the address of a node. Without this, a node can only be sent messages after it has
     /// opened a link itself.
     pub fn add(&self, peer: Peer) {
         if peer.id == self.0.identity.me.id {
@@ -269,7 +287,7 @@ where
             oldest.and_then(|id| links.remove(&id));
         }
         let sent = self.0.traffic.to(&peer.name);
-        links.insert(peer.id, Link::new(peer, sent));
+        links.insert(peer.id, PeerLink::new(peer, sent));
     }
 
     /// Closes the link to a node and forgets its address.
@@ -278,7 +296,7 @@ where
     }
 
     /// The node with this name.
-    pub fn named(&self, name: &str) -> Option<NodeId> {
+    pub fn find_node(&self, name: &str) -> Option<NodeId> {
         let links = self.links();
         links.iter().find(|(_, link)| link.peer.name == name).map(|(id, _)| *id)
     }
@@ -286,7 +304,7 @@ where
     /// Sends a message, and opens a link if there is none. Returns false if the message is lost
     /// already: the node is unknown, its queue is full, or the message is too long.
     pub fn send(&self, to: NodeId, message: &P::Message) -> bool {
-        let Some(message) = wire::encode(message) else { return false };
+        let Some(message) = codec::encode(message) else { return false };
         let mut links = self.links();
         let Some(link) = links.get_mut(&to) else { return false };
         let is_queued = link.push(message);
@@ -298,12 +316,12 @@ where
     }
 
     fn is_closing(&self) -> bool {
-        self.0.streams.borrow().1
+        self.0.streams.borrow().is_closing
     }
 
     /// Waits until the start of this node has failed, because a running node has its id or name.
     /// Returns the reason. It never returns once this node has had a link or has run for ten
-    /// seconds, because a member must not stop on another node's word.
+    /// seconds, because another node must not be able to stop a member.
     pub async fn rejected(&self) -> anyhow::Error {
         let mut rejected = self.0.rejected.subscribe();
         let reason = rejected.wait_for(Option::is_some).await.expect("the sender is alive").clone();
@@ -314,12 +332,12 @@ where
         anyhow::anyhow!(reason.unwrap_or_default())
     }
 
-    /// Closes all links after their last messages have arrived, which takes a second at most.
+    /// Closes all links after their last messages have arrived, which takes at most one second.
     pub async fn close(&self) {
-        self.0.streams.send_modify(|(_, closing)| *closing = true);
-        self.links().values_mut().for_each(Link::stop);
+        self.0.streams.send_modify(|streams| streams.is_closing = true);
+        self.links().values_mut().for_each(PeerLink::stop);
         let mut streams = self.0.streams.subscribe();
-        let _ = timeout(CLOSE_TIMEOUT, streams.wait_for(|(open, _)| *open == 0)).await;
+        let _ = timeout(CLOSE_TIMEOUT, streams.wait_for(|streams| streams.open == 0)).await;
     }
 
     async fn close_idle_links(&self) {
@@ -332,13 +350,13 @@ where
 
     /// Closes the links that had no message since the last call.
     fn close_unused_links(&self) {
-        self.links().values_mut().filter(|link| !link.take_used()).for_each(Link::close);
+        self.links().values_mut().filter(|link| !link.take_used()).for_each(PeerLink::close);
     }
 
     /// Opens a link and reads from it until it closes, unless the other node opens one meanwhile.
     async fn dial(self, to: NodeId) {
-        let pause = self.links().get(&to).map_or(Duration::ZERO, Link::pause);
-        tokio::time::sleep(pause).await;
+        let delay = self.links().get(&to).map_or(Duration::ZERO, PeerLink::retry_delay);
+        tokio::time::sleep(delay).await;
         let Some(peer) = self.links().get(&to).map(|link| link.peer.clone()) else { return };
         match self.open(&peer).await {
             Ok(Some((stream, responses))) => {
@@ -358,54 +376,54 @@ where
         let Peer { id: to, address, .. } = peer;
         let failures = self.links().get(to).map_or(0, |link| link.failures);
         let connector = self.0.connector.starting_at(failures);
-        let connecting = connector.connect(address, CONNECT_DEADLINE);
+        let connecting = connector.connect(address, CONNECT_TIMEOUT);
         let channel =
             connecting.await.map_err(|error| DialError::Unreachable(error.to_string()))?;
         let me = self.0.identity.me.id;
-        let begun = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
-        let Some(stream) = begun else { return Ok(None) };
+        let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
+        let Some(stream) = started else { return Ok(None) };
         let (start, outgoing) = oneshot::channel();
         let outgoing = AfterHandshake::Waiting(outgoing);
         let mut request = Request::new(outgoing.map(|message| pb::LinkRequest { message }));
         let seeds = self.installation().seeds_for(*to);
-        let mine = pb::Introduction { seeds, ..self.introduction(*to, stream.number) };
+        let mine = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
         attach(request.metadata_mut(), &mine);
         let mut client = PeerServiceClient::new(channel).max_decoding_message_size(FRAME_LIMIT);
-        let response = match timeout(HANDSHAKE_DEADLINE, client.link(request)).await {
+        let response = match timeout(HANDSHAKE_TIMEOUT, client.link(request)).await {
             Ok(Ok(response)) => response,
             Ok(Err(status)) => return Err(DialError::of(&status)),
             Err(_) => {
-                let reason = format!("{address}: no handshake within {HANDSHAKE_DEADLINE:?}");
+                let reason = format!("{address}: no handshake within {HANDSHAKE_TIMEOUT:?}");
                 return Err(DialError::Unreachable(reason));
             }
         };
-        let them = introduction(response.metadata()).unwrap_or_default();
+        let remote = read_handshake(response.metadata()).unwrap_or_default();
         let queue =
-            self.links().get_mut(to).and_then(|link| link.end_handshake(stream, them.process));
-        self.record_link(*to, &them);
+            self.links().get_mut(to).and_then(|link| link.end_handshake(stream, remote.epoch));
+        self.record_link(*to, &remote);
         if queue.is_some() {
             // This node may have learned more during the handshake.
             self.share_fingerprints_since(*to, &mine.fingerprints);
         }
-        // An error means that the connection has just broken, which the reader will notice.
+        // An error means that the connection has just broken, which the reader will detect.
         let is_newest = queue.map(|queue| start.send(queue)).is_some();
         Ok(is_newest.then(|| (stream, response.into_inner())))
     }
 
-    fn introduction(&self, to: NodeId, link: u64) -> pb::Introduction {
+    fn handshake(&self, to: NodeId, link: u64) -> pb::Handshake {
         let Identity { system, version, cluster, me, .. } = &self.0.identity;
         let breaks = self.links().get(&to).map_or(0, |link| link.breaks);
-        pb::Introduction {
+        pb::Handshake {
             system: (*system).to_owned(),
             version: *version,
             cluster: cluster.clone(),
             node: me.id.0,
             name: me.name.clone(),
             address: me.address.clone(),
-            process: self.0.process.wrapping_add(breaks),
+            epoch: self.0.instance.wrapping_add(breaks),
             to: to.0,
             link,
-            instance: self.0.process,
+            instance: self.0.instance,
             fingerprints: self.installation().fingerprints(),
             seeds: Vec::new(),
             is_probe: false,
@@ -413,13 +431,13 @@ where
     }
 
     /// Records a handshake that has succeeded.
-    fn record_link(&self, node: NodeId, them: &pb::Introduction) {
+    fn record_link(&self, node: NodeId, remote: &pb::Handshake) {
         self.0.was_linked.store(true, Ordering::Relaxed);
         self.installation().mark_met(node);
         if let Some(link) = self.links().get_mut(&node) {
-            link.instance = Some(them.instance);
+            link.instance = Some(remote.instance);
         }
-        self.merge_fingerprints(node, &them.fingerprints);
+        self.merge_fingerprints(node, &remote.fingerprints);
     }
 
     /// Passes new fingerprints on to the other linked nodes, so that all nodes accept each other.
@@ -428,7 +446,7 @@ where
         if new.is_empty() {
             return;
         }
-        let message = wire::encode_fingerprints(&new);
+        let message = codec::encode_fingerprints(&new);
         for link in self.links().values_mut().filter(|it| it.is_open() && it.peer.id != from) {
             link.push(message.clone());
         }
@@ -437,13 +455,13 @@ where
     fn share_fingerprints_since(&self, to: NodeId, sent: &[u64]) {
         let known = self.installation().fingerprints();
         if let Some(link) = self.links().get_mut(&to).filter(|_| known != sent) {
-            link.push(wire::encode_fingerprints(&known));
+            link.push(codec::encode_fingerprints(&known));
         }
     }
 
     async fn fail(&self, peer: &Peer, error: DialError) {
         let (code, reason) = match error {
-            DialError::Rejected(code, reason) => (code, reason),
+            DialError::Rejected { code, reason } => (code, reason),
             DialError::Unreachable(reason) => (String::new(), reason),
         };
         let is_new = {
@@ -466,7 +484,7 @@ where
             self.0.rejected.send_replace(Some(reason));
         }
         if code == OTHER_NODE
-            && let Some(request) = self.0.hooks.mistaken(peer)
+            && let Some(request) = self.0.hooks.on_wrong_node(peer)
         {
             self.0.inbox.put(Input::Request(request)).await;
         }
@@ -482,11 +500,11 @@ where
     ) {
         let _open = OpenStream::new(&self.0.streams);
         let link =
-            |link: &Link| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
+            |link: &PeerLink| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
         let Some((name, used, is_replaced)) = self.links().get(&from).map(link) else { return };
         info!(peer = name, "linked");
         let mut stops = false;
-        let ended = loop {
+        let result = loop {
             let message = match messages.next().await {
                 Some(Ok(message)) => message,
                 Some(Err(status)) => break Err(status),
@@ -500,11 +518,11 @@ where
                 stops = true;
                 continue;
             }
-            if let Some(fingerprints) = wire::decode_fingerprints(&message) {
+            if let Some(fingerprints) = codec::decode_fingerprints(&message) {
                 self.merge_fingerprints(from, &fingerprints);
                 continue;
             }
-            match wire::decode(&message) {
+            match codec::decode(&message) {
                 Ok(message) => {
                     if !self.0.inbox.put(Input::Message(from, message)).await {
                         break Ok(());
@@ -514,10 +532,10 @@ where
                 Err(error) => debug!(from = name, %error, "ignored an unknown message"),
             }
         };
-        let has_broken = ended.is_err();
+        let has_broken = result.is_err();
         let is_current =
             self.links().get_mut(&from).is_some_and(|link| link.end(stream, has_broken));
-        match &ended {
+        match &result {
             Ok(()) => debug!(peer = name, stops, "link closed"),
             Err(status) if is_current && !stops => {
                 warn!(peer = name, reason = reason(status), "link broken");
@@ -538,20 +556,20 @@ impl DialError {
     fn of(status: &Status) -> Self {
         match status.get_details_error_info() {
             Some(info) if status.code() == Code::FailedPrecondition => {
-                Self::Rejected(info.reason, status.message().to_owned())
+                Self::Rejected { code: info.reason, reason: status.message().to_owned() }
             }
             Some(_) | None => Self::Unreachable(reason(status)),
         }
     }
 }
 
-fn attach(metadata: &mut MetadataMap, introduction: &pb::Introduction) {
-    metadata.insert_bin(INTRODUCTION, MetadataValue::from_bytes(&introduction.encode_to_vec()));
+fn attach(metadata: &mut MetadataMap, handshake: &pb::Handshake) {
+    metadata.insert_bin(HANDSHAKE_KEY, MetadataValue::from_bytes(&handshake.encode_to_vec()));
 }
 
-fn introduction(metadata: &MetadataMap) -> Option<pb::Introduction> {
-    let bytes = metadata.get_bin(INTRODUCTION)?.to_bytes().ok()?;
-    pb::Introduction::decode(bytes).ok()
+fn read_handshake(metadata: &MetadataMap) -> Option<pb::Handshake> {
+    let bytes = metadata.get_bin(HANDSHAKE_KEY)?.to_bytes().ok()?;
+    pb::Handshake::decode(bytes).ok()
 }
 
 #[tonic::async_trait]
@@ -565,32 +583,33 @@ where
         &self,
         request: Request<Streaming<pb::LinkRequest>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let them = introduction(request.metadata())
-            .ok_or_else(|| invalid(INTRODUCTION, "missing or malformed: only nodes link here"))?;
-        let from = NodeId(them.node);
+        let remote = read_handshake(request.metadata()).ok_or_else(|| {
+            invalid(HANDSHAKE_KEY, "missing or malformed: this service is only for peers")
+        })?;
+        let from = NodeId(remote.node);
         let respond = |responses: Self::LinkStream| {
             let mut response = Response::new(responses);
-            attach(response.metadata_mut(), &self.introduction(from, them.link));
+            attach(response.metadata_mut(), &self.handshake(from, remote.link));
             Ok(response)
         };
-        let report = |rejection: &Status| self.report(&them, rejection);
-        self.check_installation(&them).inspect_err(report)?;
-        if them.is_probe {
+        let report = |rejection: &Status| self.report(&remote, rejection);
+        self.check_installation(&remote).inspect_err(report)?;
+        if remote.is_probe {
             return respond(Box::pin(tokio_stream::empty()));
         }
-        let stream = StreamId { number: them.link, opened_by: from };
-        let peer = Peer { id: from, name: them.name.clone(), address: them.address.clone() };
-        self.check_identity(&them).await.inspect_err(report)?;
+        let stream = StreamId { number: remote.link, opened_by: from };
+        let peer = Peer { id: from, name: remote.name.clone(), address: remote.address.clone() };
+        self.check_identity(&remote).await.inspect_err(report)?;
         self.0.hooks.verify(&peer).await.inspect_err(report)?;
         if self.is_closing() {
             return Err(Status::unavailable("this node accepts no more links"));
         }
         self.add(peer);
-        let queue = self.links().get_mut(&from).and_then(|link| link.accept(stream, them.process));
+        let queue = self.links().get_mut(&from).and_then(|link| link.accept(stream, remote.epoch));
         let Some((queue, has_lost)) = queue else {
             return Err(rejection(ALREADY_LINKED, "there is a newer link already".to_owned()));
         };
-        self.record_link(from, &them);
+        self.record_link(from, &remote);
         let messages = request.into_inner().map(|request| request.map(|it| it.message));
         let peers = self.clone();
         tokio::spawn(async move {

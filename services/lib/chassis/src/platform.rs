@@ -1,5 +1,9 @@
-//! What differs between operating systems. The functions have the same names everywhere, so that
-//! no other module needs to know where it runs.
+//! The code that differs between operating systems. The functions have the same names everywhere,
+//! so that no other module needs to know where it runs.
+//!
+//! - `unix.rs`, `windows.rs`: signals, files and ports, with the same interface.
+//! - `port_owner.rs`: finds the process that uses a port.
+//! - `shim.rs`: the process that supervises a command for a worker.
 
 mod port_owner;
 pub mod shim;
@@ -26,20 +30,20 @@ pub fn write_durably(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     replace_file(&new, path)?;
-    // The new name is durable when its folder is.
+    // The new name is durable when its directory is.
     open_directory(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// A signal to another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// Asks it to end.
+    /// Requests that it exits (SIGTERM).
     Terminate,
-    /// Ends it at once.
+    /// Kills it immediately (SIGKILL).
     Kill,
-    /// Stops it until [`Signal::Continue`].
+    /// Pauses it until [`Signal::Continue`].
     Stop,
-    /// Lets it continue.
+    /// Resumes it.
     Continue,
 }
 
@@ -48,6 +52,6 @@ pub enum Signal {
 pub enum StopSignal {
     /// Ctrl-C. The terminal sends it to all of its processes.
     Interrupt,
-    /// Any other.
+    /// Any other stop signal.
     Terminate,
 }

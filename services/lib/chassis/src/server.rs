@@ -1,8 +1,37 @@
 //! The server side of a process: its listeners, its gRPC services and the limits on requests.
+//!
+//! A request passes through these files, in this order:
+//!
+//! - `entry_points.rs`: the `serve*` methods that a role calls. Start here.
+//! - `listener.rs`: binds a port and accepts connections.
+//! - `connection.rs`: TLS and HTTP for one connection.
+//! - `middleware.rs`: metrics, traces and the deadline of each call.
+//! - `routes.rs`: selects the gRPC method or the page.
+//! - `services.rs`: the services of the role.
+//!
+//! The chassis adds these services:
+//!
+//! - `fault_service.rs`: fault injection.
+//! - `health.rs`: readiness.
+//! - `observe.rs`: the view, events, traffic and log for observers.
+//!
+//! The other files:
+//!
+//! - `body_limits.rs`: limits for request bodies.
+//! - `clear_text.rs`: rejects unencrypted ports on public addresses.
+//! - `deadline.rs`: parses `grpc-timeout`.
+//! - `status.rs`: errors with machine-readable details.
 
-pub(crate) mod body_limits;
-pub(crate) mod listener;
-pub(crate) mod middleware;
-pub(crate) mod observe;
+mod body_limits;
+pub(crate) mod clear_text;
+mod connection;
+pub(crate) mod deadline;
+mod entry_points;
+mod fault_service;
+mod health;
+mod listener;
+mod middleware;
+mod observe;
+mod routes;
 pub(crate) mod services;
 pub mod status;

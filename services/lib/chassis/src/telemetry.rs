@@ -1,15 +1,24 @@
 //! Logs to standard output, metrics at `/metrics` in the Prometheus format, and the export of
 //! traces and metrics by OTLP if `OTEL_EXPORTER_OTLP_ENDPOINT` or a variable for one of them is
 //! set.
+//!
+//! - `events.rs`: events that a role publishes to observers.
+//! - `export.rs`: the export by OTLP, with backoff while the collector is down.
+//! - `log_output.rs`: the log on standard output.
+//! - `log_stream.rs`: the log for observers.
+//! - `span.rs`: spans, and the propagation of their context.
+//! - `traffic.rs`: the number of messages sent to each peer.
+//! - `view_metrics.rs`: metrics from the view of a protocol.
 
+pub(crate) mod events;
 mod export;
-pub(crate) mod logs;
+pub(crate) mod log_output;
+pub(crate) mod log_stream;
 pub(crate) mod span;
 pub(crate) mod traffic;
-mod view;
+mod view_metrics;
 
 use std::fmt;
-use std::io::{self, IsTerminal as _};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -21,24 +30,15 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use protocol::Trace;
-use serde_json::{Map, Value};
-use tracing::{Event, Level, Metadata, Subscriber, info_span};
+use serde_json::Value;
+use tracing::info_span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
-use tracing_subscriber::filter::{FilterExt as _, Targets, filter_fn};
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
-use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::registry::LookupSpan;
-use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{Layer as _, Registry};
 
 use self::export::Signal;
 pub use self::span::{Span, Spans, decode_trace, encode_trace};
-pub use self::view::{Metric, view_metrics};
+pub use self::view_metrics::{Metric, view_metrics};
 use crate::client::channel::Connector;
-use crate::process::settings::{CommonSettings, Environment, LogFormat};
-use crate::telemetry::logs::{Fields, Logs};
+use crate::process::settings::{CommonSettings, Environment};
 
 /// Names of attributes and metrics. They are an interface, because dashboards use them.
 pub mod names {
@@ -66,7 +66,7 @@ pub mod names {
 }
 
 /// Timeout of the last export when the process ends.
-const FLUSH_DEADLINE: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the counter of messages that were dropped on the way to a peer.
 pub fn lost_messages(meter: &Meter) -> Counter<u64> {
@@ -121,7 +121,7 @@ impl Telemetry {
         self.metrics.meter("ensemble")
     }
 
-    /// Exports the numbers of a view, such as `ensemble_view{field="answered"}`.
+    /// Exports the numbers of a view, such as `ensemble_view{field="requests"}`.
     pub(crate) fn export_view(
         &self,
         view: Arc<impl Fn() -> Option<Value> + Send + Sync + 'static>,
@@ -156,7 +156,7 @@ impl Telemetry {
         self.traces.is_some()
     }
 
-    /// Returns the tracer that [`log`] needs to export spans.
+    /// Returns the tracer that [`log_output::init`] needs to export spans.
     pub(crate) fn tracer(&self) -> Option<SdkTracer> {
         self.traces.as_ref().map(|provider| provider.tracer("ensemble"))
     }
@@ -171,7 +171,7 @@ impl Telemetry {
         let _ = span.set_parent(parent.into_context());
         let span = Span::exported(span);
         if let Some(node) = self.node.get() {
-            span.note(names::NODE, node.clone());
+            span.set_attribute(names::NODE, node.clone());
         }
         span
     }
@@ -180,13 +180,13 @@ impl Telemetry {
     /// does not export it.
     pub fn root(&self, name: String) -> Span {
         let span = self.span(&name, SpanKind::Internal, Span::default());
-        if span.trace() == Trace(None) { Span::first() } else { span }
+        if span.trace() == Trace(None) { Span::unexported_root() } else { span }
     }
 
     /// Starts a span for a message. The span is empty if the message belongs to no trace.
-    pub fn span_under(&self, name: &'static str, kind: SpanKind, trace: Trace) -> Span {
+    pub fn child_span(&self, name: &'static str, kind: SpanKind, trace: Trace) -> Span {
         match trace {
-            Trace(Some(_)) if self.traces() => self.span(name, kind, Span::carried(trace)),
+            Trace(Some(_)) if self.traces() => self.span(name, kind, Span::from_trace(trace)),
             Trace(_) => Span::default(),
         }
     }
@@ -198,11 +198,11 @@ impl Telemetry {
         // runtime.
         let flushing = tokio::task::spawn_blocking(move || {
             if let Some(provider) = traces {
-                log_failure(provider.shutdown_with_timeout(FLUSH_DEADLINE));
+                log_failure(provider.shutdown_with_timeout(FLUSH_TIMEOUT));
             }
-            log_failure(metrics.shutdown_with_timeout(FLUSH_DEADLINE));
+            log_failure(metrics.shutdown_with_timeout(FLUSH_TIMEOUT));
         });
-        let _ = tokio::time::timeout(FLUSH_DEADLINE * 2, flushing).await;
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT * 2, flushing).await;
     }
 }
 
@@ -214,80 +214,9 @@ fn log_failure<E: fmt::Display>(result: Result<(), E>) {
 
 /// Validates the settings of logs and exports.
 pub(crate) fn check(common: &CommonSettings, environment: &Environment) -> anyhow::Result<()> {
-    filter(common)?;
+    log_output::filter(common)?;
     for signal in [Signal::Traces, Signal::Metrics] {
         signal.check(environment, common.tls_dir.is_some())?;
     }
     Ok(())
-}
-
-fn filter(common: &CommonSettings) -> anyhow::Result<Targets> {
-    let wrong = || format!("ENSEMBLE_LOG={}: not a filter, such as info", common.log);
-    common.log.parse().with_context(wrong)
-}
-
-/// Starts the log, and the export of spans if there is a tracer. Returns the part of the log that
-/// observers can watch.
-pub(crate) fn log(
-    role: &'static str,
-    common: &CommonSettings,
-    tracer: Option<SdkTracer>,
-) -> anyhow::Result<Logs> {
-    let logs = Logs::default();
-    let events = filter_fn(|metadata| metadata.is_event()).with_max_level_hint(Level::TRACE);
-    let filter = filter(common)?.and(events);
-    let pretty = match common.log_format {
-        LogFormat::Auto => io::stdout().is_terminal(),
-        LogFormat::Json => false,
-        LogFormat::Pretty => true,
-    };
-    let lines = tracing_subscriber::fmt::layer::<Registry>();
-    let lines = match pretty {
-        true => lines.with_target(false).boxed(),
-        false => lines.event_format(Json { role }).boxed(),
-    };
-    let mut layers = vec![logs.clone().and_then(lines).with_filter(filter).boxed()];
-    layers.extend(tracer.map(|tracer| {
-        let spans = tracing_opentelemetry::layer().with_tracer(tracer).with_target(false);
-        let spans = spans.with_location(false).with_threads(false).with_tracked_inactivity(false);
-        // Dependencies have many spans of their own, at lower levels.
-        let is_ours =
-            |metadata: &Metadata<'_>| metadata.is_span() && *metadata.level() <= Level::INFO;
-        spans.with_filter(filter_fn(is_ours).with_max_level_hint(Level::INFO)).boxed()
-    }));
-    tracing_subscriber::registry().with(layers).try_init().context("starting the log")?;
-    Ok(logs)
-}
-
-/// One JSON object per line: timestamp, level, service, target, message, the event's own fields and
-/// the ids of the current span.
-struct Json {
-    role: &'static str,
-}
-
-impl<S, N> FormatEvent<S, N> for Json
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-{
-    fn format_event(
-        &self,
-        _: &FmtContext<'_, S, N>,
-        mut writer: Writer<'_>,
-        event: &Event<'_>,
-    ) -> fmt::Result {
-        let mut timestamp = String::new();
-        SystemTime.format_time(&mut Writer::new(&mut timestamp))?;
-        let mut line = Map::new();
-        line.insert("timestamp".into(), timestamp.into());
-        line.insert("level".into(), event.metadata().level().as_str().into());
-        line.insert("service".into(), self.role.into());
-        line.insert("target".into(), event.metadata().target().into());
-        let mut fields = Fields::of(event);
-        if let Some(message) = fields.0.remove("message") {
-            line.insert("message".into(), message);
-        }
-        line.extend(fields.0.into_iter().map(|(name, value)| (name.into(), value)));
-        writeln!(writer, "{}", Value::Object(line))
-    }
 }

@@ -1,4 +1,4 @@
-//! Shows keys and values, which are bytes, as text, and reads them back.
+//! Converts keys and values, which are bytes, to escaped text and back.
 
 use anyhow::{Result, anyhow};
 use serde_json::{Map, Value};
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 const WIDTH: usize = 80;
 
 /// The bytes as text, with unprintable ones as `\x00` to `\xff`.
-pub fn shown(bytes: &[u8]) -> String {
+pub fn escape(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -35,7 +35,7 @@ fn push_bytes(text: &mut String, bytes: &[u8]) {
 
 /// The beginning of a long value, for a table.
 pub fn shortened(bytes: &[u8]) -> String {
-    let text = shown(&bytes[..bytes.len().min(4 * WIDTH)]);
+    let text = escape(&bytes[..bytes.len().min(4 * WIDTH)]);
     if text.chars().count() <= WIDTH && bytes.len() <= 4 * WIDTH {
         return text;
     }
@@ -43,12 +43,12 @@ pub fn shortened(bytes: &[u8]) -> String {
     format!("{start}… ({} bytes)", bytes.len())
 }
 
-/// The bytes of a text that [`shown`] returned.
+/// The bytes of a text that [`escape`] returned.
 ///
 /// # Errors
 ///
 /// A backslash is not followed by `n`, `t`, `\`, or `x` and two hexadecimal digits.
-pub fn unescaped(text: &str) -> Result<Vec<u8>> {
+pub fn unescape(text: &str) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
@@ -61,9 +61,9 @@ pub fn unescaped(text: &str) -> Result<Vec<u8>> {
                 let digits =
                     after.get(1..3).filter(|it| it.bytes().all(|it| it.is_ascii_hexdigit()));
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-                push(&mut bytes, byte.ok_or_else(|| wrong(after))?) + 2
+                push(&mut bytes, byte.ok_or_else(|| invalid(after))?) + 2
             }
-            Some(_) | None => return Err(wrong(after)),
+            Some(_) | None => return Err(invalid(after)),
         };
         rest = &after[length..];
     }
@@ -76,7 +76,7 @@ fn push(bytes: &mut Vec<u8>, byte: u8) -> usize {
     1
 }
 
-fn wrong(after: &str) -> anyhow::Error {
+fn invalid(after: &str) -> anyhow::Error {
     let start: String = after.chars().take(3).collect();
     anyhow!(r"`\{start}`: after a backslash comes n, t, another, or x and two digits (00 to ff)")
 }
@@ -97,26 +97,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_can_be_typed_again() {
+    fn escaped_bytes_round_trip() {
         for bytes in [&b"plain"[..], "grüß\u{85}".as_bytes(), b"\\x41\n\t\0\x7f", b"a\xffb\xc3"] {
-            let text = shown(bytes);
+            let text = escape(bytes);
             assert!(text.chars().all(|character| !character.is_control()), "{text}");
-            assert_eq!(unescaped(&text).unwrap(), bytes, "{text}");
+            assert_eq!(unescape(&text).unwrap(), bytes, "{text}");
         }
-        assert_eq!(shown("ü\u{1b}[1m".as_bytes()), "ü\\x1b[1m");
+        assert_eq!(escape("ü\u{1b}[1m".as_bytes()), "ü\\x1b[1m");
     }
 
     #[test]
-    fn a_wrong_escape_is_named() {
-        for wrong in ["a\\", "\\q", "\\x", "\\x4", "\\x+1", "\\xgg", "\\xü"] {
-            assert!(unescaped(wrong).is_err(), "{wrong}");
+    fn error_names_the_invalid_escape() {
+        for invalid in ["a\\", "\\q", "\\x", "\\x4", "\\x+1", "\\xgg", "\\xü"] {
+            assert!(unescape(invalid).is_err(), "{invalid}");
         }
-        let error = unescaped("a\\qbcd").unwrap_err().to_string();
+        let error = unescape("a\\qbcd").unwrap_err().to_string();
         assert!(error.starts_with(r"`\qbc`: "), "{error}");
     }
 
     #[test]
-    fn a_long_value_is_cut_in_a_table() {
+    fn long_value_is_truncated() {
         assert_eq!(shortened(&[b'x'; WIDTH]), "x".repeat(WIDTH));
         let long = shortened(&[b'x'; 1000]);
         assert_eq!(long, format!("{}… (1000 bytes)", "x".repeat(WIDTH)));

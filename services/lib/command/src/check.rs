@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::checks::{Checker, Guarantee, Observation};
-use crate::watch::{Report, Shown, now, watch};
+use crate::watch::{Report, Update, now, watch};
 use crate::{Cell, Colour, Failure, Panel, Session, Table, paint};
 
 /// The exit code when a guarantee is violated.
@@ -17,7 +17,7 @@ pub const VIOLATED: u8 = 3;
 /// Observations that wait to be checked.
 const QUEUE_LIMIT: usize = 256;
 
-/// Observe the nodes for a while and check the guarantees; exit with 3 if one is violated
+/// Observe the nodes for a while and check the guarantees; exit with 3 if a check fails
 #[derive(Debug, clap::Args)]
 pub struct Check {
     /// How many seconds to observe
@@ -26,11 +26,11 @@ pub struct Check {
 }
 
 impl Check {
-    /// Observes the nodes of a system and answers with one row for each guarantee.
+    /// Observes the nodes of a system and responds with one row for each guarantee.
     ///
     /// # Errors
     ///
-    /// No node answers, or a guarantee is violated.
+    /// No node responds, or a guarantee is violated.
     pub fn run<'a>(
         &'a self,
         session: &'a Session,
@@ -65,7 +65,7 @@ impl Check {
         drop(sender);
         let mut seen = 0;
         while let Ok(Some(report)) = tokio::time::timeout_at(end, reports.recv()).await {
-            let Report { key, address, started, shown: Shown::View(view) } = &report else {
+            let Report { key, address, started, update: Update::View(view) } = &report else {
                 continue;
             };
             unobserved.remove(address);
@@ -100,26 +100,26 @@ impl Check {
     }
 }
 
-/// Answers with one row for each guarantee.
+/// Responds with one row for each guarantee.
 ///
 /// # Errors
 ///
 /// A guarantee is violated, so the command ends with exit code 3.
 pub async fn report(session: &Session, guarantees: &[Guarantee]) -> Result<(), Failure> {
-    session.answer(table(guarantees), guarantees).await;
-    match guarantees.iter().any(|guarantee| guarantee.holds == Some(false)) {
+    session.respond(table(guarantees), guarantees).await;
+    match guarantees.iter().any(|guarantee| guarantee.passed == Some(false)) {
         true => Err(Failure::silent(VIOLATED)),
         false => Ok(()),
     }
 }
 
 fn table(guarantees: &[Guarantee]) -> String {
-    let mut table = Table::new(["VERDICT", "OBSERVED", "GUARANTEE"]);
+    let mut table = Table::new(["RESULT", "CHECKED", "GUARANTEE"]);
     for guarantee in guarantees {
-        let verdict = match guarantee.holds {
-            Some(true) => Cell::painted("holds", Colour::Green),
-            Some(false) => Cell::painted("violated", Colour::Red),
-            None => Cell::painted("not judged", Colour::BrightBlack),
+        let verdict = match guarantee.passed {
+            Some(true) => Cell::painted("passed", Colour::Green),
+            Some(false) => Cell::painted("failed", Colour::Red),
+            None => Cell::painted("inconclusive", Colour::BrightBlack),
         };
         table.row([verdict, guarantee.checked.into(), (&guarantee.title).into()]);
     }

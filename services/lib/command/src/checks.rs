@@ -1,28 +1,28 @@
-//! Checks whether what is observed of a system agrees with what it guarantees.
+//! Checks the guarantees of a system against observations of its nodes.
 //!
-//! The checks have no clock: they take observations with their times, and return verdicts. A
-//! guarantee is reported as violated only if the observations prove it: the views of two nodes come
-//! from different moments, and a restarted node may know less. Where that cannot be ruled out,
-//! nothing is judged.
+//! The checks have no clock: they take observations with their times, and return verdicts: passed,
+//! failed or inconclusive. A check fails only if the observations leave no doubt: the views of two
+//! nodes come from different moments, and a restarted node may know less. Ambiguous observations
+//! are skipped.
 //!
-//! All memory is bounded. What exceeds a bound is not judged, or the oldest is forgotten. One
+//! All memory is bounded. What exceeds a bound is not checked, or the oldest is dropped. One
 //! cluster of each system is assumed.
 
+mod fields;
 mod processes;
-mod reading;
 mod verdict;
 
 use std::fmt::Debug;
 
 use serde_json::Value;
 
-pub use self::processes::{Changes, NODES_LIMIT, Processes, is_certain};
-pub use self::reading::{clock, field, hash, list, number, optional};
+pub use self::fields::{clock, field, hash, list, number, optional};
+pub use self::processes::{Changes, NODES_LIMIT, Processes, is_surely_running};
 pub use self::verdict::{Guarantee, Verdict};
 
 /// A gap between two calls counts as this many milliseconds at most, so that a computer that wakes
 /// up does not appear to have observed a quiet cluster all night.
-const STRIDE_MS: u64 = 2_000;
+const MAX_GAP_MS: u64 = 2_000;
 
 /// One observation of a node.
 #[derive(Clone, Copy, Debug)]
@@ -31,9 +31,9 @@ pub struct Observation<'a> {
     pub key: &'a str,
     /// Its name within its system.
     pub name: &'a str,
-    /// Its latest view, if it has shown one.
+    /// Its latest view, if it has reported one.
     pub view: Option<&'a Value>,
-    /// Whether it answers.
+    /// Whether it responds.
     pub reachable: bool,
     /// When the process started, in milliseconds since 1970. It identifies the process.
     pub started: Option<u64>,
@@ -58,10 +58,10 @@ pub trait Checks: Debug + Send {
     /// A node is no longer watched.
     fn forget(&mut self, _time: Time, _key: &str) {}
 
-    /// A request that was made through the console has this answer.
-    fn answered(&mut self, _time: Time, _answer: &Value) {}
+    /// A command that ran in the console has returned this response.
+    fn on_response(&mut self, _time: Time, _answer: &Value) {}
 
-    /// Time has passed. Called about once a second.
+    /// Time has passed. Called about once per second.
     fn tick(&mut self, _time: Time, _processes: &Processes) {}
 
     /// Forgets earlier observations, but not which nodes exist.
@@ -75,11 +75,11 @@ pub trait Checks: Debug + Send {
 #[derive(Debug)]
 pub struct ViewChecks(Vec<(Verdict, ViewCheck)>);
 
-/// Returns what is wrong with a view; `None` if the view lacks what the check needs.
+/// Checks one view and returns the violation, if any; `None` if the view lacks the needed fields.
 pub type ViewCheck = fn(&Value) -> Option<Result<(), String>>;
 
 impl ViewChecks {
-    /// Checks from the id, the sentence and the function of each guarantee.
+    /// Creates the checks from the id, the title and the function of each guarantee.
     pub fn new(checks: &[(&'static str, &'static str, ViewCheck)]) -> Self {
         Self(checks.iter().map(|(id, title, check)| (Verdict::new(id, *title), *check)).collect())
     }
@@ -90,8 +90,8 @@ impl Checks for ViewChecks {
         let Some(view) = node.view.filter(|_| changes.view) else { return };
         for (verdict, check) in &mut self.0 {
             if let Some(result) = check(view) {
-                let against = result.err().map(|why| format!("{}: {why}", node.key));
-                verdict.judge(time.at, against);
+                let violations = result.err().map(|why| format!("{}: {why}", node.key));
+                verdict.check(time.at, violations);
             }
         }
     }
@@ -110,7 +110,7 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// Nothing has been observed yet.
+    /// Returns a checker without observations.
     pub fn new(checks: Box<dyn Checks>) -> Self {
         Self { checks, processes: Processes::default(), time: Time::default() }
     }
@@ -131,23 +131,23 @@ impl Checker {
         }
     }
 
-    /// A request that was made through the console has this answer.
-    pub fn answered(&mut self, at: u64, answer: &Value) {
+    /// A command that ran in the console has returned this response.
+    pub fn on_response(&mut self, at: u64, response: &Value) {
         self.advance(at);
-        self.checks.answered(self.time, answer);
+        self.checks.on_response(self.time, response);
     }
 
-    /// Time has passed. Call it about once a second.
+    /// Time has passed. Call it about once per second.
     pub fn tick(&mut self, at: u64) {
         self.advance(at);
         self.checks.tick(self.time, &self.processes);
     }
 
     /// The guarantees whose verdict has changed since the last call. If only the number of
-    /// observations has changed, a guarantee is returned once a second at most.
+    /// observations has changed, a guarantee is returned at most once per second.
     pub fn changed(&mut self) -> Vec<Guarantee> {
         let at = self.time.at;
-        self.checks.verdicts().into_iter().filter_map(|verdict| verdict.news(at)).collect()
+        self.checks.verdicts().into_iter().filter_map(|verdict| verdict.take_update(at)).collect()
     }
 
     /// All guarantees.
@@ -162,8 +162,8 @@ impl Checker {
     }
 
     fn advance(&mut self, at: u64) {
-        let passed = if self.time.at == 0 { 0 } else { at.saturating_sub(self.time.at) };
-        self.time.steady = self.time.steady.saturating_add(passed.min(STRIDE_MS));
+        let elapsed = if self.time.at == 0 { 0 } else { at.saturating_sub(self.time.at) };
+        self.time.steady = self.time.steady.saturating_add(elapsed.min(MAX_GAP_MS));
         self.time.at = at;
     }
 }

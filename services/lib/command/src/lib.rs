@@ -1,4 +1,4 @@
-//! What a system shows to people: its commands, its panel in the console and its guarantees.
+//! The user interface of a system: its commands, its panel in the console and its checks.
 //!
 //! A command is defined once, with clap, in its system's own crate. The command line, the shell
 //! and the web console parse arguments with that definition, run the same code and render the
@@ -8,6 +8,7 @@
 pub mod bytes;
 mod check;
 pub mod checks;
+mod execution;
 mod output;
 mod panel;
 mod program;
@@ -21,7 +22,8 @@ use std::sync::Arc;
 use clap::{Arg, ArgMatches, Command, Parser};
 
 pub use self::check::{Check, VIOLATED, report};
-pub use self::output::{Answer, Execution, Failure, Output, Place};
+pub use self::execution::Execution;
+pub use self::output::{Failure, Output, OutputStream, Response};
 pub use self::panel::Panel;
 pub use self::program::Program;
 pub use self::session::{Cache, File, Frontend, Node, Secret, Session, has_role, is_of_system};

@@ -36,7 +36,7 @@ impl Program {
         Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX))
     }
 
-    /// Asks it to end.
+    /// Sends it SIGTERM.
     pub fn terminate(&self) {
         if let Some(pid) = self.pid() {
             // It may have just ended.

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::output::{Answer, Failure, Interrupt, Output, Place};
+use crate::output::{Failure, Interrupt, Output, OutputStream, Response};
 use crate::program::Program;
 use crate::watch::view;
 
@@ -103,7 +103,7 @@ pub trait Frontend: Send + Sync + 'static {
     /// The clients that earlier commands have made.
     fn cache(&self) -> &Cache;
 
-    /// A variable of the nodes, such as a token that they demand: from the user's environment, or
+    /// A setting of the nodes, such as a token that they require: from the user's environment, or
     /// from the topology.
     fn setting(&self, name: &str) -> Option<String>;
 
@@ -166,42 +166,42 @@ impl Session {
         }
     }
 
-    /// Sends an answer, as text for people and as JSON for programs. Call it repeatedly to stream.
-    pub async fn answer(&self, text: impl Display + Send, json: impl Serialize + Send) {
-        self.send_answer(text.to_string(), None, json).await;
+    /// Sends a response, as text for people and as JSON for programs. Call it repeatedly to stream.
+    pub async fn respond(&self, text: impl Display + Send, json: impl Serialize + Send) {
+        self.send_response(text.to_string(), None, json).await;
     }
 
-    /// Sends an answer that is a value, such as that of a key. A script receives the bare value.
+    /// Sends a response that is a value, such as that of a key. A script receives the bare value.
     pub async fn value(
         &self,
         value: impl Into<Vec<u8>> + Send,
         text: impl Display + Send,
         json: impl Serialize + Send,
     ) {
-        self.send_answer(text.to_string(), Some(value.into()), json).await;
+        self.send_response(text.to_string(), Some(value.into()), json).await;
     }
 
-    /// Sends an answer for programs only, before a [`Failure`] that says the same to people.
+    /// Sends a response for programs only, before a [`Failure`] that reports the same to people.
     pub async fn data(&self, json: impl Serialize + Send) {
-        self.send_answer(String::new(), Some(Vec::new()), json).await;
+        self.send_response(String::new(), Some(Vec::new()), json).await;
     }
 
-    async fn send_answer(&self, text: String, value: Option<Vec<u8>>, json: impl Serialize) {
-        let json = serde_json::value::to_raw_value(&json).expect("answers serialize to JSON");
-        self.send(Output::Answer(Answer { text, value, json, written: None })).await;
+    async fn send_response(&self, text: String, value: Option<Vec<u8>>, json: impl Serialize) {
+        let json = serde_json::value::to_raw_value(&json).expect("responses serialize to JSON");
+        self.send(Output::Response(Response { text, value, json, stream: None })).await;
     }
 
-    /// Sends what a process has written.
-    pub async fn write(&self, bytes: Vec<u8>, place: Place) {
+    /// Sends the output of a process.
+    pub async fn write(&self, bytes: Vec<u8>, stream: OutputStream) {
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        let name = if place == Place::Error { "error" } else { "output" };
+        let name = if stream == OutputStream::Stderr { "error" } else { "output" };
         let json = serde_json::value::to_raw_value(&json!({ name: text }));
         let json = json.expect("texts serialize to JSON");
-        let answer = Answer { text, value: Some(bytes), json, written: Some(place) };
-        self.send(Output::Answer(answer)).await;
+        let response = Response { text, value: Some(bytes), json, stream: Some(stream) };
+        self.send(Output::Response(response)).await;
     }
 
-    /// Reports progress, or a warning, while the user waits. It is not part of the answer.
+    /// Reports progress, or a warning, while the user waits. It is not part of the response.
     pub async fn progress(&self, text: impl Into<String> + Send) {
         self.send(Output::Progress(text.into())).await;
     }
@@ -225,7 +225,7 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// No process of the role goes by that name. The error lists those that do.
+    /// No process of the role has that name. The error lists the valid names.
     pub fn node(&self, role: &str, name: &str) -> Result<Node, Failure> {
         let nodes = self.nodes(role);
         if let Some(node) = nodes.iter().find(|node| node.id == name || node.service == name) {
@@ -256,7 +256,7 @@ impl Session {
     }
 
     /// The address of a port that does not speak gRPC: the one that the user named, or else that of
-    /// the first process of a role that answers. The process shows the port in this field of its
+    /// the first process of a role that responds. The process reports the port in this field of its
     /// view.
     pub async fn other_address(&self, role: &str, field: &str) -> Result<String, Failure> {
         if let Some(address) = self.endpoint()? {
@@ -275,15 +275,15 @@ impl Session {
     }
 
     /// The state of each process of a role, or of all roles of a system. `None` for processes that
-    /// do not answer.
+    /// do not respond.
     pub async fn views(&self, role: &str) -> Vec<(Node, Option<Value>)> {
         // All at once, so that a frozen process does not delay the others.
-        let mut asking = JoinSet::new();
+        let mut requests = JoinSet::new();
         for (position, node) in self.nodes(role).into_iter().enumerate() {
             let view = view(self.connector().clone(), node.address.clone(), self.deadline());
-            asking.spawn(async move { (position, node, view.await.ok()) });
+            requests.spawn(async move { (position, node, view.await.ok()) });
         }
-        let mut views = asking.join_all().await;
+        let mut views = requests.join_all().await;
         views.sort_by_key(|(position, ..)| *position);
         views.into_iter().map(|(_, node, view)| (node, view)).collect()
     }
@@ -327,7 +327,7 @@ impl Session {
     /// The user types escapes, and one is malformed.
     pub fn bytes(&self, argument: &str) -> Result<Vec<u8>, Failure> {
         match self.frontend.escaped() {
-            true => Ok(crate::bytes::unescaped(argument)?),
+            true => Ok(crate::bytes::unescape(argument)?),
             false => Ok(argument.as_bytes().to_vec()),
         }
     }
@@ -340,7 +340,7 @@ impl Session {
         make: impl FnOnce(&[String]) -> Result<C, E>,
     ) -> Result<C, Failure> {
         let addresses = self.nodes(role).into_iter().map(|node| node.address).collect::<Vec<_>>();
-        let mut clients = self.frontend.cache().0.lock().expect("no holder panics");
+        let mut clients = self.frontend.cache().0.lock().expect("the lock is not poisoned");
         if let Some((same, client)) = clients.get(&TypeId::of::<C>())
             && *same == addresses
             && let Some(client) = client.downcast_ref::<C>()
@@ -352,7 +352,7 @@ impl Session {
         Ok(client)
     }
 
-    /// A variable of the nodes, such as a token that they demand.
+    /// A setting of the nodes, such as a token that they require.
     pub fn setting(&self, name: &str) -> Option<String> {
         self.frontend.setting(name)
     }
@@ -360,10 +360,10 @@ impl Session {
     /// The content of a file argument.
     pub async fn read<const S: bool>(&self, file: &File<S>) -> Result<Vec<u8>, Failure> {
         let (frontend, name) = (self.frontend.clone(), file.0.clone());
-        let shown = name.display().to_string();
+        let label = name.display().to_string();
         // On a blocking thread, so that Ctrl-C still works.
         let read = tokio::task::spawn_blocking(move || frontend.read(&name)).await?;
-        read.map_err(|error| Failure::new(format!("{shown}: {error}")))
+        read.map_err(|error| Failure::new(format!("{label}: {error}")))
     }
 
     /// The next part of what the user types. Empty at the end. Part of the input is lost if the

@@ -6,13 +6,13 @@
 pub struct Usage {
     /// `--endpoints`: it contacts nodes that none of its own arguments names.
     pub endpoints: bool,
-    /// `--timeout`: it waits for an answer.
+    /// `--timeout`: it waits for a response.
     pub timeout: bool,
     /// `--certs`: when it connects to a port that can have TLS.
     pub certs: Certs,
-    /// `--json`: it prints answers.
+    /// `--json`: it prints responses.
     pub json: bool,
-    /// `--value`: it answers with [`Session::value`](crate::Session::value).
+    /// `--value`: it responds with [`Session::value`](crate::Session::value).
     pub value: bool,
     /// `--escaped`: it reads an argument with [`Session::bytes`](crate::Session::bytes).
     pub escaped: bool,
@@ -45,7 +45,7 @@ impl Usage {
         until_ctrl_c: false,
     };
 
-    /// A command that sends requests to the nodes and prints their answers.
+    /// A command that sends requests to the nodes and prints their responses.
     pub const REQUEST: Self =
         Self { endpoints: true, timeout: true, certs: Certs::Always, ..Self::LOCAL };
 }

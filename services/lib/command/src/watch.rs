@@ -1,4 +1,4 @@
-//! Watches what a process shows.
+//! Watches the views and events of a process through its observe service.
 
 use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,7 +7,7 @@ use chassis::client::channel::Connector;
 use chassis::client::request;
 use proto::ensemble::observe::v1::WatchRequest;
 use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
-use proto::ensemble::observe::v1::watch_response::Seen;
+use proto::ensemble::observe::v1::watch_response::Payload;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The shortest time between two views.
 const VIEW_INTERVAL_MS: u32 = 50;
 
-/// What a process showed.
+/// An update from a process, with the identity of the process.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The system and the name of the node, such as `raft/1`.
@@ -26,20 +26,20 @@ pub struct Report {
     /// When its process started, in milliseconds since 1970.
     pub started: u64,
     /// Its state or an event.
-    pub shown: Shown,
+    pub update: Update,
 }
 
 /// The state of a process, or something that happened in it.
 #[derive(Clone, Debug)]
-pub enum Shown {
+pub enum Update {
     /// Its new view.
     View(Value),
     /// An event, such as `became leader in term 3`.
     Event(String),
 }
 
-/// Reports what the process at an address shows, until the connection ends or the receiver of the
-/// reports is dropped.
+/// Reports the updates of the process at an address, until the connection ends or the receiver of
+/// the reports is dropped.
 pub async fn watch(
     connector: &Connector,
     system: &str,
@@ -50,31 +50,31 @@ pub async fn watch(
     let request = WatchRequest { interval_ms: Some(VIEW_INTERVAL_MS), ..WatchRequest::default() };
     let mut seen = ObserveServiceClient::new(channel).watch(request).await?.into_inner();
     while let Some(response) = seen.next().await.transpose()? {
-        let shown = match response.seen {
-            Some(Seen::View(view)) => Shown::View(serde_json::from_str(&view)?),
-            Some(Seen::Event(event)) => Shown::Event(event),
+        let update = match response.payload {
+            Some(Payload::View(view)) => Update::View(serde_json::from_str(&view)?),
+            Some(Payload::Event(event)) => Update::Event(event),
             Some(
-                Seen::Missed(_)
-                | Seen::Traffic(_)
-                | Seen::Log(_)
-                | Seen::MissedLogs(_)
-                | Seen::Ready(_),
+                Payload::Missed(_)
+                | Payload::Traffic(_)
+                | Payload::Log(_)
+                | Payload::MissedLogs(_)
+                | Payload::Ready(_),
             )
             | None => continue,
         };
         let key = format!("{system}/{}", response.node);
         let started = now().saturating_sub(response.since_start_us / 1_000);
-        reports.send(Report { key, address: address.to_owned(), started, shown }).await?;
+        reports.send(Report { key, address: address.to_owned(), started, update }).await?;
     }
     Ok(())
 }
 
-/// Returns the state that a process shows. Boxed, because each system would compile an `async fn`
+/// Returns the current view of a process. Boxed, because each system would compile an `async fn`
 /// again.
 ///
 /// # Errors
 ///
-/// The process does not show its state before the deadline.
+/// The process does not report its view before the deadline.
 pub fn view(
     connector: Connector,
     address: String,
@@ -86,7 +86,7 @@ pub fn view(
         let watching = async {
             let mut seen = ObserveServiceClient::new(channel).watch(request).await?.into_inner();
             while let Some(response) = seen.next().await.transpose()? {
-                if let Some(Seen::View(view)) = response.seen {
+                if let Some(Payload::View(view)) = response.payload {
                     return Ok(serde_json::from_str(&view)?);
                 }
             }

@@ -1,33 +1,35 @@
-// Draws a report. The data comes from the process that ran the proof. It contains texts of the
+// Draws a report. The data comes from the process that ran the test. It contains texts of the
 // tested system, so all of it becomes text nodes.
 
 const data = JSON.parse(document.querySelector("#data").textContent);
-const calls = data.calls.map((call, place) => {
-  const [client, operation, began, ended, outcome, input, answer] = call;
-  return { client, operation, began, ended, outcome, input, answer, place };
+const operations = data.operations.map((operation, index) => {
+  const [client, name, began, ended, outcome, input, response] = operation;
+  return { client, name, began, ended, outcome, input, response, index };
 });
-const OUTCOMES = ["answered", "failed", "unknown"];
+const OUTCOMES = ["succeeded", "failed", "unknown"];
 const GUTTER = 92;
 const HEAD = 26;
 const NODE = 24;
 const CLIENT = 20;
 const total = Math.max(1, data.ended_us);
 
-/** The element `tag.class#id`, with attributes and `on…` listeners if there are any, and children. */
+/**
+ * The element `tag.class#id`, with attributes and `on…` listeners if there are any, and children.
+ */
 function element(selector, ...rest) {
-  const [tag, ...marks] = selector.split(/(?=[.#])/);
-  const made = document.createElement(tag);
-  for (const mark of marks) {
-    if (mark[0] === "#") made.id = mark.slice(1);
-    else made.classList.add(mark.slice(1));
+  const [tag, ...suffixes] = selector.split(/(?=[.#])/);
+  const target = document.createElement(tag);
+  for (const suffix of suffixes) {
+    if (suffix[0] === "#") target.id = suffix.slice(1);
+    else target.classList.add(suffix.slice(1));
   }
   const [attributes, ...children] = rest[0]?.constructor === Object ? rest : [{}, ...rest];
   for (const [name, value] of Object.entries(attributes)) {
-    if (name.startsWith("on")) made.addEventListener(name.slice(2), value);
-    else made.setAttribute(name, value);
+    if (name.startsWith("on")) target.addEventListener(name.slice(2), value);
+    else target.setAttribute(name, value);
   }
-  made.append(...children.flat().filter((child) => child !== null));
-  return made;
+  target.append(...children.flat().filter((child) => child !== null));
+  return target;
 }
 
 const ascending = (one, other) => one - other;
@@ -41,7 +43,7 @@ function span(us) {
 }
 const moment = (us) => `${(us / 1e6).toFixed(3)} s`;
 
-/** JSON for people: `key=a value=7`. */
+/** Formats JSON as `key=a value=7`. */
 function words(value) {
   if (value === null) return "nothing";
   if (typeof value !== "object" || Array.isArray(value))
@@ -53,55 +55,57 @@ function words(value) {
     .join(" ");
 }
 
-function describe(call) {
-  const outcome = call.outcome === 0 ? "→" : `${OUTCOMES[call.outcome]}:`;
+function describe(operation) {
+  const outcome = operation.outcome === 0 ? "→" : `${OUTCOMES[operation.outcome]}:`;
   return [
-    `client ${call.client}: ${call.operation} ${words(call.input)}`,
-    `${outcome} ${words(call.answer)}`,
-    `${moment(call.began)}, ${span(call.ended - call.began)}`,
+    `client ${operation.client}: ${operation.name} ${words(operation.input)}`,
+    `${outcome} ${words(operation.response)}`,
+    `${moment(operation.began)}, ${span(operation.ended - operation.began)}`,
   ].join("\n");
 }
 
 // ── The texts ──────────────────────────────────────────────────────────────────────────────────
 
-function seal() {
-  const made = element("div.seal", { "aria-hidden": "true" });
-  const path = data.holds ? "M5 12.5l4.6 4.6L19 7.4" : "M7 7l10 10M17 7L7 17";
-  made.innerHTML = `<svg viewBox="0 0 24 24"><path d="${path}"/></svg>`;
-  return made;
+function resultIcon() {
+  const icon = element("div.result-icon", { "aria-hidden": "true" });
+  const path = data.passed ? "M5 12.5l4.6 4.6L19 7.4" : "M7 7l10 10M17 7L7 17";
+  icon.innerHTML = `<svg viewBox="0 0 24 24"><path d="${path}"/></svg>`;
+  return icon;
 }
 
-function hero() {
+function header() {
   const faults = data.faults.length;
-  const during = faults === 0 ? "without faults" : `while ${some(faults, "fault")} happened`;
-  const made = data.calls.length === 0 ? 0 : data.counts.reduce((sum, value) => sum + value, 0);
+  const during = faults === 0 ? "without faults" : `with ${some(faults, "fault")}`;
+  const all = data.counts.reduce((sum, value) => sum + value, 0);
   return element(
     "header",
-    { class: data.holds ? "hero" : "hero broken" },
-    seal(),
+    { class: data.passed ? "hero" : "hero failed" },
+    resultIcon(),
     element(
       "div",
-      element("h1", `${data.system} ${data.holds ? "keeps" : "breaks"} its word`),
-      element("p.soft", `${some(made, "call")} in ${span(total)}, ${during}. ${data.about}`),
+      element("h1", `${data.system} ${data.passed ? "passed" : "failed"}`),
+      element("p.soft", `${some(all, "operation")} in ${span(total)}, ${during}. ${data.about}`),
     ),
   );
 }
 
 function figures() {
-  const [answered, failed, unknown] = data.counts;
-  const times = calls.filter((call) => call.outcome === 0 && call.operation !== "watch");
-  const lengths = times.map((call) => call.ended - call.began).toSorted(ascending);
+  const [succeeded, failed, unknown] = data.counts;
+  const times = operations.filter(
+    (operation) => operation.outcome === 0 && operation.name !== "watch",
+  );
+  const lengths = times.map((operation) => operation.ended - operation.began).toSorted(ascending);
   const at = (part) =>
     lengths[Math.min(lengths.length - 1, Math.floor(lengths.length * part))] ?? 0;
   const worst = Math.max(0, ...data.outages.map((outage) => outage.longest_us));
   const all = [
-    [count(answered), "answered calls"],
+    [count(succeeded), "operations succeeded"],
     [count(failed), "failed without effect"],
     [count(unknown), "with an unknown outcome"],
-    [span(at(0.5)), "for half of the answers"],
-    [span(at(0.99)), "for 99 of 100 answers"],
+    [span(at(0.5)), "latency p50"],
+    [span(at(0.99)), "latency p99"],
   ];
-  if (data.faults.length > 0) all.push([span(worst), "without any answer, at most"]);
+  if (data.faults.length > 0) all.push([span(worst), "longest outage"]);
   return element(
     "section.figures",
     all.map(([value, text]) =>
@@ -110,13 +114,13 @@ function figures() {
   );
 }
 
-function guarantee(verdict) {
-  const state = { true: "holds", false: "violated", null: "unjudged" }[verdict.holds];
-  const marks = { holds: "✓", violated: "✗", unjudged: "–" };
-  const there = verdict.calls.map((place) => calls[place]);
+function guarantee(result) {
+  const state = { true: "passed", false: "failed", null: "inconclusive" }[result.passed];
+  const marks = { passed: "✓", failed: "✗", inconclusive: "–" };
+  const matching = result.operations.map((index) => operations[index]);
   const show = () => {
-    const from = Math.min(...there.map((call) => call.began));
-    const to = Math.max(...there.map((call) => call.ended));
+    const from = Math.min(...matching.map((operation) => operation.began));
+    const to = Math.max(...matching.map((operation) => operation.ended));
     const margin = Math.max(20_000, (to - from) * 0.3);
     view.show(from - margin, to + margin);
     document.querySelector("#lanes").scrollIntoView({ behavior: "smooth", block: "center" });
@@ -125,16 +129,16 @@ function guarantee(verdict) {
     "li",
     { class: state },
     element("span.mark", { "aria-label": state }, marks[state]),
-    element("span", verdict.title),
-    element("span.soft", verdict.holds === null ? "not judged" : count(verdict.checked)),
-    verdict.reason === null ? null : element("pre", verdict.reason),
-    there.length === 0
+    element("span", result.title),
+    element("span.soft", result.passed === null ? "inconclusive" : count(result.checked)),
+    result.reason === null ? null : element("pre", result.reason),
+    matching.length === 0
       ? null
       : element(
           "pre",
-          there.map(describe).join("\n\n"),
+          matching.map(describe).join("\n\n"),
           "\n\n",
-          element("button", { onclick: show }, "Show it in the time line"),
+          element("button", { onclick: show }, "Show it in the timeline"),
         ),
   );
 }
@@ -153,33 +157,33 @@ function outages() {
   });
   return element(
     "section.card",
-    element("h2", "Longest time without an answer, by fault"),
+    element("h2", "Longest outage, by fault"),
     element("div.bars", bars),
   );
 }
 
-// ── The time line ──────────────────────────────────────────────────────────────────────────────
+// ── The timeline ──────────────────────────────────────────────────────────────────────────────
 
-const filter = { operations: new Set(), outcomes: new Set() };
-const evidence = new Set(data.results.flatMap((verdict) => verdict.calls));
-const clients = [...new Set(calls.map((call) => call.client))].toSorted(ascending);
+const filter = { names: new Set(), outcomes: new Set() };
+const evidence = new Set(data.results.flatMap((result) => result.operations));
+const clients = [...new Set(operations.map((operation) => operation.client))].toSorted(ascending);
 const byClient = new Map(
-  clients.map((client) => [client, calls.filter((call) => call.client === client)]),
+  clients.map((client) => [client, operations.filter((operation) => operation.client === client)]),
 );
 const tip = element("div#tip", { hidden: "" });
 const overview = element("canvas#overview", {
   role: "img",
-  "aria-label": "Answers over time. Drag to select a part.",
+  "aria-label": "Throughput over time. Drag to select a part.",
 });
 const lanes = element("canvas", {
   id: "lanes",
   role: "img",
   tabindex: "0",
-  "aria-label": `Time line: faults, ${some(data.nodes.length, "node")} and ${some(clients.length, "client")}. Arrow keys move it, plus and minus zoom.`,
+  "aria-label": `Timeline: faults, ${some(data.nodes.length, "node")} and ${some(clients.length, "client")}. Arrow keys move it, plus and minus zoom.`,
 });
 
 const COLOURS =
-  "surface sunk line line-strong ink soft faint accent good warn bad fault fault-tint leads".split(
+  "surface sunk line line-strong ink soft faint accent good warn bad fault fault-tint leader".split(
     " ",
   );
 let colours = {};
@@ -228,11 +232,11 @@ function prepare(canvas, height) {
   return [context, width];
 }
 
-/** Where a time begins, and how wide it is. */
-const extent = (x, from, to, least) => [x(from), Math.max(least, x(to) - x(from))];
+/** The left edge and the width of a time range, in px. */
+const extent = (x, from, to, min) => [x(from), Math.max(min, x(to) - x(from))];
 
-const isShown = (call) =>
-  !filter.operations.has(call.operation) && !filter.outcomes.has(call.outcome);
+const isShown = (operation) =>
+  !filter.names.has(operation.name) && !filter.outcomes.has(operation.outcome);
 
 function drawOverview() {
   const height = 64;
@@ -241,23 +245,25 @@ function drawOverview() {
   context.fillStyle = colours.sunk;
   context.fillRect(GUTTER, 0, width - GUTTER, height);
   context.fillStyle = colours["fault-tint"];
-  for (const strike of data.faults) {
-    const [left, wide] = extent(x, strike.began_us, strike.ended_us, 1);
-    context.fillRect(left, 0, wide, height);
+  for (const fault of data.faults) {
+    const [left, length] = extent(x, fault.began_us, fault.ended_us, 1);
+    context.fillRect(left, 0, length, height);
   }
   const buckets = Array.from({ length: Math.max(1, Math.floor((width - GUTTER) / 3)) }, () => 0);
-  for (const call of calls) {
-    if (call.outcome === 0)
-      buckets[Math.min(buckets.length - 1, Math.floor((call.ended / total) * buckets.length))] += 1;
+  for (const operation of operations) {
+    if (operation.outcome === 0)
+      buckets[
+        Math.min(buckets.length - 1, Math.floor((operation.ended / total) * buckets.length))
+      ] += 1;
   }
-  const most = Math.max(1, ...buckets);
+  const max = Math.max(1, ...buckets);
   context.fillStyle = colours.accent;
-  buckets.forEach((value, place) => {
-    const tall = (value / most) * (height - 8);
-    context.fillRect(GUTTER + place * 3, height - tall, 2, tall);
+  buckets.forEach((value, index) => {
+    const barHeight = (value / max) * (height - 8);
+    context.fillRect(GUTTER + index * 3, height - barHeight, 2, barHeight);
   });
   context.fillStyle = colours.soft;
-  context.fillText("answers", 4, height / 2);
+  context.fillText("throughput", 4, height / 2);
   if (view.from > 0 || view.to < total) {
     context.strokeStyle = colours.ink;
     context.lineWidth = 1.5;
@@ -265,7 +271,7 @@ function drawOverview() {
   }
 }
 
-/** The vertical places of the lanes. */
+/** The vertical offsets of the lanes. */
 function layout() {
   const nodes = HEAD + (data.faults.length > 0 ? 24 : 0);
   const rows = nodes + data.nodes.length * NODE + 12;
@@ -291,100 +297,101 @@ function drawAxis(context, width, height, x) {
   }
 }
 
-function drawStrikes(context, height, x, places) {
-  for (const strike of data.faults) {
-    const [left, wide] = extent(x, strike.began_us, strike.ended_us, 2);
-    if (left + wide < GUTTER) continue;
+function drawFaults(context, height, x, offsets) {
+  for (const fault of data.faults) {
+    const [left, length] = extent(x, fault.began_us, fault.ended_us, 2);
+    if (left + length < GUTTER) continue;
     context.globalAlpha = 0.45;
     context.fillStyle = colours["fault-tint"];
-    context.fillRect(left, HEAD, wide, height);
+    context.fillRect(left, HEAD, length, height);
     context.globalAlpha = 1;
     context.fillStyle = colours.fault;
-    context.fillRect(left, places.faults + 17, wide, 3);
-    if (wide > 16 && wide > context.measureText(strike.kind).width - 14)
-      context.fillText(strike.kind, Math.max(left, GUTTER) + 1, places.faults + 8);
+    context.fillRect(left, offsets.faults + 17, length, 3);
+    if (length > 16 && length > context.measureText(fault.kind).width - 14)
+      context.fillText(fault.kind, Math.max(left, GUTTER) + 1, offsets.faults + 8);
   }
 }
 
-function drawNodes(context, x, places) {
+function drawNodes(context, x, offsets) {
   data.nodes.forEach((node, row) => {
-    const top = places.nodes + row * NODE;
-    node.conditions.forEach(([from, condition], place) => {
-      const to = node.conditions[place + 1]?.[0] ?? total;
-      const [left, wide] = extent(x, from, to, 1);
-      if (condition === "down") return;
-      const leads = condition === "leads";
-      context.fillStyle = leads ? colours.leads : colours["line-strong"];
-      context.fillRect(left, top + (leads ? 5 : 10), wide, leads ? 14 : 4);
+    const top = offsets.nodes + row * NODE;
+    node.statuses.forEach(([from, status], index) => {
+      const to = node.statuses[index + 1]?.[0] ?? total;
+      const [left, length] = extent(x, from, to, 1);
+      if (status === "down") return;
+      const isLeader = status === "leader";
+      context.fillStyle = isLeader ? colours.leader : colours["line-strong"];
+      context.fillRect(left, top + (isLeader ? 5 : 10), length, isLeader ? 14 : 4);
     });
     context.fillStyle = colours.fault;
-    for (const strike of data.faults.filter((one) => one.nodes.includes(node.node))) {
-      const [left, wide] = extent(x, strike.began_us, strike.ended_us, 3);
-      context.fillRect(left, top + 8, wide, 8);
+    for (const fault of data.faults.filter((one) => one.nodes.includes(node.node))) {
+      const [left, length] = extent(x, fault.began_us, fault.ended_us, 3);
+      context.fillRect(left, top + 8, length, 8);
     }
     context.fillStyle = colours.ink;
-    for (const mark of data.marks.filter((one) => one.node === node.node))
-      context.fillRect(x(mark.at_us), top + 3, 1.2, 18);
+    for (const event of data.events.filter((one) => one.node === node.node))
+      context.fillRect(x(event.at_us), top + 3, 1.2, 18);
   });
 }
 
-function drawCalls(context, x, places) {
+function drawOperations(context, x, offsets) {
   const kinds = [colours.accent, colours.faint, colours.warn];
   clients.forEach((client, row) => {
-    const top = places.clients + row * CLIENT;
+    const top = offsets.clients + row * CLIENT;
     let last = -1;
-    for (const call of byClient.get(client)) {
-      if (call.ended < view.from || call.began > view.to || !isShown(call)) continue;
-      const left = x(call.began);
-      const wide = Math.max(1.5, x(call.ended) - left - 0.5);
-      // Thousands of calls may share a pixel.
-      if (call.outcome === 0 && !evidence.has(call.place) && left + wide <= last) continue;
-      last = left + wide;
-      context.fillStyle = kinds[call.outcome];
-      // From afar, the exceptions stand out.
-      context.globalAlpha = call.outcome === 0 && wide < 3 ? 0.45 : 1;
-      context.fillRect(left, top + 4, wide, CLIENT - 8);
+    for (const operation of byClient.get(client)) {
+      if (operation.ended < view.from || operation.began > view.to || !isShown(operation)) continue;
+      const left = x(operation.began);
+      const length = Math.max(1.5, x(operation.ended) - left - 0.5);
+      // Thousands of operations may share a pixel.
+      if (operation.outcome === 0 && !evidence.has(operation.index) && left + length <= last)
+        continue;
+      last = left + length;
+      context.fillStyle = kinds[operation.outcome];
+      // Successes are faint when zoomed out, so that failures stand out.
+      context.globalAlpha = operation.outcome === 0 && length < 3 ? 0.45 : 1;
+      context.fillRect(left, top + 4, length, CLIENT - 8);
       context.globalAlpha = 1;
       const start = Math.max(left, GUTTER);
-      const room = Math.min(left + wide, x(view.to)) - start - 7;
-      if (room > 16) {
-        const texts = [`${call.operation} ${words(call.input)}`, call.operation];
-        const text = texts.find((one) => context.measureText(one).width < room) ?? "";
+      const space = Math.min(left + length, x(view.to)) - start - 7;
+      if (space > 16) {
+        const texts = [`${operation.name} ${words(operation.input)}`, operation.name];
+        const text = texts.find((one) => context.measureText(one).width < space) ?? "";
         context.fillStyle = colours.surface;
         context.fillText(text, start + 4, top + CLIENT / 2);
       }
     }
-    for (const call of byClient.get(client).filter((one) => evidence.has(one.place))) {
+    for (const operation of byClient.get(client).filter((one) => evidence.has(one.index))) {
       context.strokeStyle = colours.bad;
       context.lineWidth = 2.5;
-      const left = x(call.began);
-      context.strokeRect(left - 2, top + 2, Math.max(5, x(call.ended) - left + 4), CLIENT - 4);
+      const left = x(operation.began);
+      context.strokeRect(left - 2, top + 2, Math.max(5, x(operation.ended) - left + 4), CLIENT - 4);
     }
   });
 }
 
-function drawLabels(context, height, places) {
+function drawLabels(context, height, offsets) {
   context.clearRect(0, 0, GUTTER - 1, height);
   context.fillStyle = colours.soft;
-  if (data.faults.length > 0) context.fillText("faults", 4, places.faults + 9);
+  if (data.faults.length > 0) context.fillText("faults", 4, offsets.faults + 9);
   data.nodes.forEach((node, row) => {
     const name = node.node.length > 13 ? `${node.node.slice(0, 12)}…` : node.node;
-    context.fillText(name, 4, places.nodes + row * NODE + NODE / 2);
+    context.fillText(name, 4, offsets.nodes + row * NODE + NODE / 2);
   });
   clients.forEach((client, row) => {
-    context.fillText(`client ${client}`, 4, places.clients + row * CLIENT + CLIENT / 2);
+    context.fillText(`client ${client}`, 4, offsets.clients + row * CLIENT + CLIENT / 2);
   });
 }
 
 function drawLanes() {
-  const places = layout();
-  const [context, width] = prepare(lanes, places.height);
+  const offsets = layout();
+  const [context, width] = prepare(lanes, offsets.height);
   const x = (us) => GUTTER + ((width - GUTTER) * (us - view.from)) / (view.to - view.from);
-  drawStrikes(context, places.height, x, places);
-  drawAxis(context, width, places.height, x);
-  drawNodes(context, x, places);
-  drawCalls(context, x, places);
-  drawLabels(context, places.height, places);
+  drawFaults(context, offsets.height, x, offsets);
+  drawAxis(context, width, offsets.height, x);
+  drawNodes(context, x, offsets);
+  drawOperations(context, x, offsets);
+  drawLabels(context, offsets.height, offsets);
 }
 
 let isDrawing = false;
@@ -409,32 +416,33 @@ function timeAt(canvas, event, from, to) {
 function textAt(event) {
   const box = lanes.getBoundingClientRect();
   const at = timeAt(lanes, event, view.from, view.to);
-  const [y, places] = [event.clientY - box.top, layout()];
+  const [y, offsets] = [event.clientY - box.top, layout()];
   const near = ((view.to - view.from) / (box.width - GUTTER)) * 4;
   const faults = data.faults.filter(
     (one) => one.began_us - near <= at && at <= one.ended_us + near,
   );
-  const about = (strike) =>
-    `${strike.kind}: ${strike.nodes.join(", ")}\n${moment(strike.began_us)}, ${span(strike.ended_us - strike.began_us)}`;
+  const about = (fault) =>
+    `${fault.kind}: ${fault.nodes.join(", ")}\n${moment(fault.began_us)}, ${span(fault.ended_us - fault.began_us)}`;
   if (event.clientX - box.left < GUTTER) return "";
-  if (y >= places.clients) {
-    const client = clients[Math.floor((y - places.clients) / CLIENT)];
-    const there = (byClient.get(client) ?? []).filter(
-      (call) => isShown(call) && call.began - near <= at && at <= call.ended + near,
+  if (y >= offsets.clients) {
+    const client = clients[Math.floor((y - offsets.clients) / CLIENT)];
+    const matching = (byClient.get(client) ?? []).filter(
+      (operation) =>
+        isShown(operation) && operation.began - near <= at && at <= operation.ended + near,
     );
-    return there.slice(0, 3).map(describe).join("\n\n");
+    return matching.slice(0, 3).map(describe).join("\n\n");
   }
-  if (y < places.nodes) return faults.map(about).join("\n\n");
-  const node = data.nodes[Math.floor((y - places.nodes) / NODE)];
+  if (y < offsets.nodes) return faults.map(about).join("\n\n");
+  const node = data.nodes[Math.floor((y - offsets.nodes) / NODE)];
   if (!node) return "";
-  const marks = data.marks.filter(
-    (mark) => mark.node === node.node && Math.abs(mark.at_us - at) <= near,
+  const events = data.events.filter(
+    (one) => one.node === node.node && Math.abs(one.at_us - at) <= near,
   );
-  const condition = node.conditions.findLast(([from]) => from <= at)?.[1];
+  const status = node.statuses.findLast(([from]) => from <= at)?.[1];
   return [
-    `${node.node} is ${{ down: "down", up: "up", leads: "in the lead" }[condition]}`,
-    ...marks.slice(0, 5).map((mark) => `${moment(mark.at_us)}: ${mark.text}`),
-    ...faults.filter((strike) => strike.nodes.includes(node.node)).map(about),
+    `${node.node} is ${{ down: "down", up: "up", leader: "the leader" }[status]}`,
+    ...events.slice(0, 5).map((one) => `${moment(one.at_us)}: ${one.text}`),
+    ...faults.filter((fault) => fault.nodes.includes(node.node)).map(about),
   ].join("\n");
 }
 
@@ -450,32 +458,33 @@ function showTip(event) {
 }
 
 function listen() {
-  let held = null;
+  let dragStart = null;
   overview.addEventListener("pointerdown", (event) => {
     overview.setPointerCapture(event.pointerId);
-    held = timeAt(overview, event, 0, total);
+    dragStart = timeAt(overview, event, 0, total);
   });
   overview.addEventListener("pointermove", (event) => {
-    if (held === null) return;
+    if (dragStart === null) return;
     const at = timeAt(overview, event, 0, total);
-    if (Math.abs(at - held) > total / 200) view.show(Math.min(at, held), Math.max(at, held));
+    if (Math.abs(at - dragStart) > total / 200)
+      view.show(Math.min(at, dragStart), Math.max(at, dragStart));
   });
   overview.addEventListener("dblclick", () => view.show(0, total));
   lanes.addEventListener("pointerdown", (event) => {
     lanes.setPointerCapture(event.pointerId);
     lanes.classList.add("moving");
-    held = event.clientX;
+    dragStart = event.clientX;
   });
   lanes.addEventListener("pointermove", (event) => {
-    if (held === null) return showTip(event);
+    if (dragStart === null) return showTip(event);
     tip.hidden = true;
-    view.move(((held - event.clientX) / (lanes.clientWidth - GUTTER)) * (view.to - view.from));
-    held = event.clientX;
+    view.move(((dragStart - event.clientX) / (lanes.clientWidth - GUTTER)) * (view.to - view.from));
+    dragStart = event.clientX;
   });
   for (const canvas of [overview, lanes])
     for (const end of ["pointerup", "pointercancel"])
       canvas.addEventListener(end, () => {
-        held = null;
+        dragStart = null;
         lanes.classList.remove("moving");
       });
   lanes.addEventListener("pointerleave", () => (tip.hidden = true));
@@ -517,39 +526,39 @@ function listen() {
   new ResizeObserver(draw).observe(lanes);
 }
 
-/** A button that hides one kind of call. */
+/** A button that hides one kind of operation. */
 function toggle(text, hidden, value) {
-  const made = element("button", { "aria-pressed": "true" }, text);
-  made.addEventListener("click", () => {
+  const button = element("button", { "aria-pressed": "true" }, text);
+  button.addEventListener("click", () => {
     if (!hidden.delete(value)) hidden.add(value);
-    made.setAttribute("aria-pressed", String(!hidden.has(value)));
+    button.setAttribute("aria-pressed", String(!hidden.has(value)));
     draw();
   });
-  return made;
+  return button;
 }
 
 function timeline() {
-  const operations = [...new Set(calls.map((call) => call.operation))].toSorted();
+  const names = [...new Set(operations.map((operation) => operation.name))].toSorted();
   const outcomes = [0, 1, 2].filter((outcome) => data.counts[outcome] > 0);
   const button = (text, title, action) => element("button", { onclick: action, title }, text);
   const legend = [
-    ["answered", "accent"],
+    ["succeeded", "accent"],
     ["failed", "faint"],
     ["unknown outcome", "warn"],
-    ["leader", "leads"],
+    ["leader", "leader"],
     ["fault", "fault"],
   ];
-  const isLed = data.nodes.some((node) =>
-    node.conditions.some(([, condition]) => condition === "leads"),
+  const hasLeader = data.nodes.some((node) =>
+    node.statuses.some(([, status]) => status === "leader"),
   );
   return element(
     "section.card",
-    element("h2", "What happened"),
+    element("h2", "History"),
     element(
       "div.tools",
       element(
         "div",
-        operations.map((name) => toggle(name, filter.operations, name)),
+        names.map((name) => toggle(name, filter.names, name)),
         outcomes.length > 1
           ? outcomes.map((outcome) => toggle(OUTCOMES[outcome], filter.outcomes, outcome))
           : null,
@@ -566,29 +575,29 @@ function timeline() {
     element(
       "div.legend",
       legend
-        .filter(([name]) => name !== "leader" || isLed)
+        .filter(([name]) => name !== "leader" || hasLeader)
         .map(([name, colour]) => {
-          const made = element("span", name);
-          made.style.setProperty("--colour", `var(--${colour})`);
-          return made;
+          const item = element("span", name);
+          item.style.setProperty("--colour", `var(--${colour})`);
+          return item;
         }),
-      data.step > 1 ? element("em", `One of ${data.step} answered calls is drawn.`) : null,
+      data.step > 1 ? element("em", `One of ${data.step} successful operations is drawn.`) : null,
     ),
   );
 }
 
-const verdicts = element(
+const results = element(
   "section.card",
-  element("h2", "What it promises"),
+  element("h2", "Guarantees"),
   element("ul.guarantees", data.results.map(guarantee)),
 );
 const times = outages();
 document
   .querySelector("#main")
   .replaceChildren(
-    hero(),
+    header(),
     figures(),
-    times === null ? verdicts : element("div.columns", verdicts, times),
+    times === null ? results : element("div.columns", results, times),
     timeline(),
     element(
       "footer",

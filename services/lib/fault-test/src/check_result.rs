@@ -1,34 +1,34 @@
-//! Whether one guarantee holds.
+//! The result of one checker: passed, failed or inconclusive.
 
 use serde::Serialize;
 
-/// The most calls that a violation names.
-const CALLS_LIMIT: usize = 50;
+/// The most operations that a violation names.
+const OPERATIONS_LIMIT: usize = 50;
 
-/// A guarantee, and whether it holds.
+/// The result of checking one guarantee.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct CheckResult {
     /// Unique, such as `raft/linearizable`.
     pub id: &'static str,
     /// The guarantee as a sentence.
     pub title: String,
-    /// How many calls or observations were judged. With 0 there is no verdict.
+    /// How many operations or observations were checked. With 0 the result is inconclusive.
     pub checked: u64,
-    /// What contradicts it.
+    /// The violation, if the check failed.
     pub violation: Option<Violation>,
 }
 
-/// Why a guarantee does not hold.
+/// The evidence that a guarantee was violated.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Violation {
-    /// The contradiction in plain words.
+    /// The violation in plain words.
     pub reason: String,
-    /// The fewest calls that show it, by their places in the history.
-    pub calls: Vec<usize>,
+    /// A minimal set of operations that shows the violation, as indexes into the history.
+    pub operations: Vec<usize>,
 }
 
 impl CheckResult {
-    /// The result of judging `checked` calls.
+    /// Returns the result of a check of `checked` operations.
     pub fn new(
         id: &'static str,
         title: impl Into<String>,
@@ -36,16 +36,17 @@ impl CheckResult {
         violation: Option<Violation>,
     ) -> Self {
         let violation = violation.map(|mut violation| {
-            violation.calls.sort_unstable();
-            violation.calls.dedup();
-            violation.calls.truncate(CALLS_LIMIT);
+            violation.operations.sort_unstable();
+            violation.operations.dedup();
+            violation.operations.truncate(OPERATIONS_LIMIT);
             violation
         });
         Self { id, title: title.into(), checked: checked as u64, violation }
     }
 
-    /// `None` if there was nothing to judge.
-    pub fn holds(&self) -> Option<bool> {
+    /// Returns whether the check passed, or `None` if it is inconclusive because nothing was
+    /// checked.
+    pub fn passed(&self) -> Option<bool> {
         match (&self.violation, self.checked) {
             (Some(_), _) => Some(false),
             (None, 0) => None,

@@ -1,4 +1,5 @@
-//! One client of a system: it calls at a steady rate and records what it did.
+//! One client of a workload: it invokes operations at a steady rate and records them in the
+//! history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,11 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, tim
 
 use crate::history::{History, Outcome, Recorder};
 
-/// How long a client waits at its start for nodes that do not answer.
+/// How long a client waits at its start for nodes that do not respond.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// One client of the system that is tested.
+/// One client of the system under test.
 pub struct Client {
     /// Its number. The first client has number 0.
     pub number: u64,
@@ -27,15 +28,15 @@ pub struct Client {
     pub random: StdRng,
     frontend: Arc<dyn Frontend>,
     recorder: Arc<Recorder>,
-    pace: Interval,
-    is_over: watch::Receiver<bool>,
+    interval: Interval,
+    is_stopped: watch::Receiver<bool>,
 }
 
-/// A call without an outcome yet. Dropping it records that the outcome is unknown.
+/// An operation without an outcome yet. Dropping it records that the outcome is unknown.
 #[must_use]
-pub struct CallInProgress {
+pub struct PendingOperation {
     recorder: Arc<Recorder>,
-    place: Option<usize>,
+    index: Option<usize>,
 }
 
 impl Client {
@@ -45,22 +46,22 @@ impl Client {
         frontend: Arc<dyn Frontend>,
         recorder: Arc<Recorder>,
         period: Duration,
-        is_over: watch::Receiver<bool>,
+        is_stopped: watch::Receiver<bool>,
     ) -> Self {
-        // Clients take turns instead of calling all at once.
+        // Random offsets keep the clients from sending all at once.
         let first = Instant::now() + random.random_range(Duration::ZERO..=period);
-        let mut pace = interval_at(first, period);
+        let mut interval = interval_at(first, period);
         // After an outage, a client does not send everything that it has missed.
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { number, random, frontend, recorder, pace, is_over }
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { number, random, frontend, recorder, interval, is_stopped }
     }
 
-    /// Waits until the next call is due. Returns false when the client has to stop.
+    /// Waits until the next operation is due. Returns false when the client has to stop.
     pub async fn next(&mut self) -> bool {
         tokio::select! {
             biased;
-            _ = self.is_over.wait_for(|is_over| *is_over) => false,
-            _ = self.pace.tick() => true,
+            _ = self.is_stopped.wait_for(|is_stopped| *is_stopped) => false,
+            _ = self.interval.tick() => true,
         }
     }
 
@@ -69,25 +70,25 @@ impl Client {
     pub async fn wait_for<T>(&mut self, event: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            _ = self.is_over.wait_for(|is_over| *is_over) => None,
+            _ = self.is_stopped.wait_for(|is_stopped| *is_stopped) => None,
             event = event => Some(event),
         }
     }
 
-    /// Records that a call begins now.
-    pub fn begin(&self, operation: &'static str, input: impl Serialize) -> CallInProgress {
-        let place = self.recorder.begin(self.number, operation, json(input));
-        CallInProgress { recorder: self.recorder.clone(), place }
+    /// Records the invocation of an operation.
+    pub fn begin(&self, name: &'static str, input: impl Serialize) -> PendingOperation {
+        let index = self.recorder.begin(self.number, name, json(input));
+        PendingOperation { recorder: self.recorder.clone(), index }
     }
 
-    /// A name that all clients of this proof share, and no other proof has. Use it in the names of
-    /// keys and files, because the system may hold those of an earlier proof.
+    /// An id that all clients of this run share, and no other run has. Use it in the names of keys
+    /// and files, because the system may still store those of an earlier run.
     pub fn run(&self) -> &str {
         &self.recorder.run
     }
 
-    /// The calls of all clients so far, so that [`Workload::finish`](crate::Workload::finish) knows
-    /// what to read.
+    /// The operations of all clients so far, so that [`Workload::finish`](crate::Workload::finish)
+    /// knows what to read.
     pub fn history(&self) -> History {
         self.recorder.history()
     }
@@ -110,27 +111,27 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// A node does not answer for a long time, or none has such a port.
+    /// A node does not respond for a long time, or no node has such a port.
     pub async fn other_addresses(&self, role: &str, field: &str) -> Result<Vec<String>, Failure> {
         let mut addresses = Vec::new();
         for Node { address, service, .. } in self.nodes(role) {
-            let late = |_| Failure::new(format!("{service} does not answer")).unreachable();
+            let timed_out = |_| Failure::new(format!("{service} does not respond")).unreachable();
             let view = async {
                 loop {
-                    let shown = view(self.connector(), address.clone(), self.deadline()).await;
-                    match shown {
+                    let result = view(self.connector(), address.clone(), self.deadline()).await;
+                    match result {
                         Ok(view) => return view,
                         // The first fault may already have begun.
                         Err(_) => sleep(RETRY_INTERVAL).await,
                     }
                 }
             };
-            let view = timeout(START_TIMEOUT, view).await.map_err(late)?;
+            let view = timeout(START_TIMEOUT, view).await.map_err(timed_out)?;
             let host = address.rsplit_once(':').map_or("", |(host, _)| host);
             addresses.extend(view[field].as_u64().map(|port| format!("{host}:{port}")));
         }
         match addresses.is_empty() {
-            true => Err(Failure::new(format!("no node of {role} shows a {field}"))),
+            true => Err(Failure::new(format!("no node of {role} reports a {field}"))),
             false => Ok(addresses),
         }
     }
@@ -140,49 +141,49 @@ impl Client {
         self.frontend.connector().clone()
     }
 
-    /// How long one call may take, retries included. It is shorter than most outages, so that
+    /// How long one operation may take, retries included. It is shorter than most outages, so that
     /// some outcomes are unknown.
     pub fn deadline(&self) -> Duration {
         self.frontend.deadline()
     }
 
-    /// A variable of the nodes, such as a token that they demand.
+    /// A setting of the nodes, such as a token that they require.
     pub fn setting(&self, name: &str) -> Option<String> {
         self.frontend.setting(name)
     }
 }
 
-impl CallInProgress {
-    /// The call succeeded with this answer.
-    pub fn answered(self, answer: impl Serialize) {
-        self.end(Outcome::Answered(json(answer)));
+impl PendingOperation {
+    /// Records that the operation succeeded with this response.
+    pub fn succeeded(self, response: impl Serialize) {
+        self.end(Outcome::Succeeded(json(response)));
     }
 
-    /// The call failed and certainly had no effect.
+    /// Records that the operation failed and certainly had no effect.
     pub fn failed(self, reason: impl ToString) {
         self.end(Outcome::Failed(reason.to_string()));
     }
 
-    /// The call may have taken effect, or may still do so.
+    /// Records that the operation may have taken effect, or may still do so.
     pub fn unknown(self, reason: impl ToString) {
         self.end(Outcome::Unknown(reason.to_string()));
     }
 
     fn end(mut self, outcome: Outcome) {
-        if let Some(place) = self.place.take() {
-            self.recorder.end(place, outcome);
+        if let Some(index) = self.index.take() {
+            self.recorder.end(index, outcome);
         }
     }
 }
 
-impl Drop for CallInProgress {
+impl Drop for PendingOperation {
     fn drop(&mut self) {
-        if let Some(place) = self.place.take() {
-            self.recorder.end(place, Outcome::Unknown("the client stopped waiting".to_owned()));
+        if let Some(index) = self.index.take() {
+            self.recorder.end(index, Outcome::Unknown("the client stopped waiting".to_owned()));
         }
     }
 }
 
 fn json(value: impl Serialize) -> Value {
-    serde_json::to_value(value).expect("inputs and answers serialize to JSON")
+    serde_json::to_value(value).expect("inputs and responses serialize to JSON")
 }

@@ -1,4 +1,5 @@
-//! Which faults are injected, into which nodes, and when. The seed decides everything.
+//! The schedule of the nemesis: which faults it injects, into which nodes, and when. The seed
+//! determines all three.
 
 use std::time::Duration;
 
@@ -11,61 +12,61 @@ use serde::Serialize;
 use serde_json::Value;
 
 /// The mean duration of a fault, and of the pause after it, in a long run.
-const LONGEST_PERIOD: Duration = Duration::from_secs(2);
+const MAX_PERIOD: Duration = Duration::from_secs(2);
 /// In a short run, faults are shorter, so that there are at least about this many.
-const FAULTS_LEAST: u32 = 10;
+const MIN_FAULTS: u32 = 10;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// Ends a process without a warning. It is restarted at once, with its disk
+    /// Kills a process without warning. It restarts at once and keeps its disk
     Kill,
-    /// Stops a process, which then continues as if no time had passed
+    /// Pauses a process, which later continues as if no time had passed
     Freeze,
     /// Blocks all messages between a node and its peers
-    Cut,
-    /// Blocks them in one direction
-    OneWay,
+    Partition,
+    /// Blocks the messages between a node and its peers in one direction
+    OneWayPartition,
     /// Delays the messages to a node by up to 200 ms
     Delay,
-    /// Drops three of ten messages to a node
+    /// Drops 30 % of the messages to a node
     Loss,
     /// Replaces a process by one with an empty disk
     Wipe,
 }
 
-/// Which faults a system promises to survive.
+/// The faults that a system tolerates, and how the nemesis injects them.
 #[derive(Clone, Copy, Debug)]
 pub struct NemesisConfig {
-    /// The role of the nodes that are broken, such as `chord-node`, or a system for all its roles.
+    /// The role of the target nodes, such as `chord-node`, or a system for all its roles.
     pub role: &'static str,
     /// Only [`FaultKind::Kill`] and [`FaultKind::Freeze`] work for a process without a protocol.
     pub kinds: &'static [FaultKind],
-    /// How many nodes may be broken at once, of this many.
-    pub at_once: fn(usize) -> usize,
-    /// Whether a node with this view is worth breaking, such as a leader. Half of the faults hit
-    /// such a node.
+    /// Returns how many nodes may be faulty at the same time, given the number of nodes.
+    pub max_faulty: fn(usize) -> usize,
+    /// Whether a node with this view is a preferred target, such as a leader. Half of the faults
+    /// hit such a node.
     pub is_target: fn(&Value) -> bool,
-    /// How long the system needs to repair itself before the next fault, beyond the restart of its
+    /// How long the system needs to recover before the next fault, beyond the restart of its
     /// processes.
-    pub repair: Duration,
+    pub recovery_time: Duration,
 }
 
 impl NemesisConfig {
     /// Kills and freezes the processes of a role, one at a time and without a preferred target.
     pub const fn of_processes(role: &'static str) -> Self {
         let kinds = &[FaultKind::Kill, FaultKind::Freeze];
-        Self { role, kinds, at_once: |_| 1, is_target: |_| false, repair: Duration::ZERO }
+        Self { role, kinds, max_faulty: |_| 1, is_target: |_| false, recovery_time: Duration::ZERO }
     }
 }
 
-/// One fault, from its injection to its end.
+/// One fault, from its injection until it is healed.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Fault {
     /// The kind of the fault.
     pub kind: FaultKind,
-    /// The services that were broken.
+    /// The affected services.
     pub nodes: Vec<String>,
     /// When it began, in microseconds since the start.
     pub began_us: u64,
@@ -74,36 +75,44 @@ pub struct Fault {
 }
 
 impl FaultKind {
-    /// The kinds that a system survives whose nodes run a protocol. Only some systems survive
+    /// The kinds that a system tolerates if its nodes run a protocol. Only some systems tolerate
     /// [`FaultKind::Wipe`] as well.
-    pub const ALL: &'static [Self] =
-        &[Self::Kill, Self::Freeze, Self::Cut, Self::OneWay, Self::Delay, Self::Loss];
+    pub const ALL: &'static [Self] = &[
+        Self::Kill,
+        Self::Freeze,
+        Self::Partition,
+        Self::OneWayPartition,
+        Self::Delay,
+        Self::Loss,
+    ];
 
     /// The name, as on the command line.
     pub fn name(self) -> String {
         self.to_possible_value().expect("no kind is hidden").get_name().to_owned()
     }
 
-    /// The fault as a process takes it.
-    pub(crate) fn fault(self, lasting: Duration, random: &mut StdRng) -> Injection {
+    /// Returns the request that makes a process inject this fault into itself.
+    pub(crate) fn injection(self, duration: Duration, random: &mut StdRng) -> Injection {
         match self {
             Self::Kill | Self::Wipe => Injection::Crash,
             Self::Freeze => Injection::Suspend {
-                for_ms: u32::try_from(lasting.as_millis()).unwrap_or(u32::MAX),
+                for_ms: u32::try_from(duration.as_millis()).unwrap_or(u32::MAX),
             },
-            Self::Cut => Injection::Cut { peers: Vec::new(), direction: Direction::Both },
-            Self::OneWay => {
+            Self::Partition => {
+                Injection::Partition { peers: Vec::new(), direction: Direction::Both }
+            }
+            Self::OneWayPartition => {
                 let direction = if random.random() { Direction::In } else { Direction::Out };
-                Injection::Cut { peers: Vec::new(), direction }
+                Injection::Partition { peers: Vec::new(), direction }
             }
             Self::Delay => Injection::Delay { min_ms: 0, max_ms: 200 },
             Self::Loss => Injection::Drop { probability: 0.3 },
         }
     }
 
-    /// Whether the fault is about messages, which only a process with a protocol can break.
-    pub fn is_of_messages(self) -> bool {
-        matches!(self, Self::Cut | Self::OneWay | Self::Delay | Self::Loss)
+    /// Whether the fault affects messages. Only a process with a protocol supports such faults.
+    pub fn is_network_fault(self) -> bool {
+        matches!(self, Self::Partition | Self::OneWayPartition | Self::Delay | Self::Loss)
     }
 
     /// Whether the fault ends the process, so that it has to start again.
@@ -116,14 +125,14 @@ impl FaultKind {
 pub(crate) struct Schedule {
     pub(crate) random: StdRng,
     kinds: Vec<FaultKind>,
-    /// The kinds that are left of the current round, so that all of them have their turn.
+    /// The kinds that are left in the current round. Each kind occurs once per round.
     round: Vec<FaultKind>,
     period: Duration,
 }
 
 impl Schedule {
     pub(crate) fn new(seed: u64, kinds: &[FaultKind], length: Duration) -> Self {
-        let period = LONGEST_PERIOD.min(length / (2 * FAULTS_LEAST));
+        let period = MAX_PERIOD.min(length / (2 * MIN_FAULTS));
         let random = StdRng::seed_from_u64(seed);
         Self { random, kinds: kinds.to_vec(), round: Vec::new(), period }
     }
@@ -142,9 +151,9 @@ impl Schedule {
         self.random.random_range(self.period / 2..=self.period * 3 / 2)
     }
 
-    /// Chooses different nodes, by their places. Half of the time the first is one of `targets`.
-    pub(crate) fn choose(&mut self, nodes: usize, most: usize, targets: &[usize]) -> Vec<usize> {
-        let count = self.random.random_range(1..=most.clamp(1, nodes.max(1)));
+    /// Chooses different nodes, by their indexes. Half of the time the first is one of `targets`.
+    pub(crate) fn choose(&mut self, nodes: usize, max: usize, targets: &[usize]) -> Vec<usize> {
+        let count = self.random.random_range(1..=max.clamp(1, nodes.max(1)));
         let mut order: Vec<_> = (0..nodes).collect();
         order.shuffle(&mut self.random);
         if self.random.random()
@@ -163,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_has_its_turn_and_limits_are_kept() {
+    fn schedule_uses_every_kind_and_respects_the_limit_of_faulty_nodes() {
         let length = Duration::from_secs(60);
         let mut schedule = Schedule::new(1, FaultKind::ALL, length);
         let mut kinds: Vec<_> =

@@ -1,4 +1,4 @@
-//! What the clients did, and what they were answered.
+//! The history: every operation of every client, with its times and its outcome.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -9,138 +9,138 @@ use tokio::time::Instant;
 
 use crate::check_result::{CheckResult, Violation};
 
-/// The most calls of a history. The clients stop when it is full.
-const CALLS_LIMIT: usize = 1_000_000;
+/// The most operations of a history. The clients stop when it is full.
+const OPERATIONS_LIMIT: usize = 1_000_000;
 
-/// One call of a client.
+/// One operation of a client.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Call {
+pub struct Operation {
     /// The number of the client.
     pub client: u64,
-    /// What the client did, such as `put`.
-    pub operation: &'static str,
+    /// The kind of the operation, such as `put`.
+    #[serde(rename = "operation")]
+    pub name: &'static str,
     /// The arguments.
     pub input: Value,
-    /// When the call began, in microseconds since the start.
+    /// When the operation began, in microseconds since the start.
     pub began_us: u64,
-    /// When the client had the outcome, or stopped waiting, in microseconds since the start.
+    /// When the client received the outcome, or stopped waiting, in microseconds since the start.
     pub ended_us: u64,
-    /// What came of it.
+    /// Whether it took effect.
     #[serde(flatten)]
     pub outcome: Outcome,
 }
 
-/// The outcome of a call.
+/// The outcome of an operation. Jepsen calls the three `ok`, `fail` and `info`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It succeeded with this answer.
-    Answered(Value),
+    /// It succeeded with this response.
+    Succeeded(Value),
     /// It certainly had no effect.
     Failed(String),
-    /// It may have taken effect, or may do so after the end of the call.
+    /// It may have taken effect, or may do so after the end of the operation.
     Unknown(String),
 }
 
-/// All calls, in the order in which they began.
+/// All operations, in the order in which they began.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// The calls. Their places identify them in a [`Violation`].
-    pub calls: Vec<Call>,
+    /// The operations. Their indexes identify them in a [`Violation`].
+    pub operations: Vec<Operation>,
 }
 
-impl Call {
-    /// The answer, if there is one.
-    pub fn answer(&self) -> Option<&Value> {
+impl Operation {
+    /// The response, if the operation succeeded.
+    pub fn response(&self) -> Option<&Value> {
         match &self.outcome {
-            Outcome::Answered(answer) => Some(answer),
+            Outcome::Succeeded(response) => Some(response),
             Outcome::Failed(_) | Outcome::Unknown(_) => None,
         }
     }
 }
 
 impl History {
-    /// The calls of one operation with their places.
-    pub fn of(&self, operation: &str) -> impl Iterator<Item = (usize, &Call)> {
-        self.calls.iter().enumerate().filter(move |(_, call)| call.operation == operation)
+    /// The operations with this name, with their indexes.
+    pub fn of(&self, name: &str) -> impl Iterator<Item = (usize, &Operation)> {
+        self.operations.iter().enumerate().filter(move |(_, operation)| operation.name == name)
     }
 
-    /// The calls of one operation that succeeded: places, calls and answers.
-    pub fn answered(&self, operation: &str) -> impl Iterator<Item = (usize, &Call, &Value)> {
-        self.of(operation).filter_map(|(place, call)| Some((place, call, call.answer()?)))
+    /// The successful operations with this name: index, operation and response.
+    pub fn succeeded(&self, name: &str) -> impl Iterator<Item = (usize, &Operation, &Value)> {
+        self.of(name)
+            .filter_map(|(index, operation)| Some((index, operation, operation.response()?)))
     }
 
-    /// Judges every answer on its own, from the input and the answer of its call.
+    /// Checks each response on its own, given the input of its operation.
     pub fn check_responses(
         &self,
         id: &'static str,
         title: &'static str,
         check: impl Fn(&Value, &Value) -> Result<(), String>,
     ) -> CheckResult {
-        let answers = self.calls.iter().enumerate();
-        let answers = answers.filter_map(|(place, call)| Some((place, call, call.answer()?)));
+        let responses = self.operations.iter().enumerate();
+        let responses = responses
+            .filter_map(|(index, operation)| Some((index, operation, operation.response()?)));
         let (mut checked, mut violation) = (0, None);
-        for (place, call, answer) in answers {
+        for (index, operation, response) in responses {
             checked += 1;
-            if let (None, Err(reason)) = (&violation, check(&call.input, answer)) {
-                violation = Some(Violation { reason, calls: vec![place] });
+            if let (None, Err(reason)) = (&violation, check(&operation.input, response)) {
+                violation = Some(Violation { reason, operations: vec![index] });
             }
         }
         CheckResult::new(id, title, checked, violation)
     }
 }
 
-/// Records the calls of all clients.
+/// Records the operations of all clients.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    /// A name that no other history has.
+    /// An id that no other history has.
     pub(crate) run: String,
     started: Instant,
-    calls: Mutex<Vec<Call>>,
+    operations: Mutex<Vec<Operation>>,
 }
 
 impl Recorder {
     pub(crate) fn new(started: Instant) -> Self {
-        Self { run: format!("{:x}", chassis::seed()), started, calls: Mutex::default() }
+        Self { run: format!("{:x}", chassis::seed()), started, operations: Mutex::default() }
     }
 
-    /// Returns the place of the call, or `None` if the history is full.
-    pub(crate) fn begin(
-        &self,
-        client: u64,
-        operation: &'static str,
-        input: Value,
-    ) -> Option<usize> {
-        let mut calls = self.calls();
-        if calls.len() >= CALLS_LIMIT {
+    /// Returns the index of the operation, or `None` if the history is full.
+    pub(crate) fn begin(&self, client: u64, name: &'static str, input: Value) -> Option<usize> {
+        let mut operations = self.operations();
+        if operations.len() >= OPERATIONS_LIMIT {
             return None;
         }
-        // The clock is read under the lock, so that the calls are in the order of their times.
+        // The clock is read under the lock, so that the operations are in the order of their times.
         let began_us = self.elapsed_us();
-        let outcome = Outcome::Unknown("there was no answer before the end".to_owned());
-        calls.push(Call { client, operation, input, began_us, ended_us: u64::MAX, outcome });
-        Some(calls.len() - 1)
+        let outcome = Outcome::Unknown("no response before the end of the test".to_owned());
+        operations.push(Operation { client, name, input, began_us, ended_us: u64::MAX, outcome });
+        Some(operations.len() - 1)
     }
 
-    pub(crate) fn end(&self, place: usize, outcome: Outcome) {
-        let mut calls = self.calls();
+    pub(crate) fn end(&self, index: usize, outcome: Outcome) {
+        let mut operations = self.operations();
         let ended_us = self.elapsed_us();
-        if let Some(call) = calls.get_mut(place) {
-            (call.ended_us, call.outcome) = (ended_us, outcome);
+        if let Some(operation) = operations.get_mut(index) {
+            (operation.ended_us, operation.outcome) = (ended_us, outcome);
         }
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.calls().len() >= CALLS_LIMIT
+        self.operations().len() >= OPERATIONS_LIMIT
     }
 
-    /// The number of calls, and of those that succeeded since `from_us`.
+    /// The number of operations, and of those that succeeded since `from_us`.
     pub(crate) fn count(&self, from_us: u64) -> (usize, usize) {
-        let calls = self.calls();
-        let is_new = |call: &&Call| call.answer().is_some() && from_us <= call.began_us;
-        // The newest calls are at the end, and an old one lasts no longer than its deadline.
-        let recent = calls.iter().rev().take_while(|call| from_us <= call.began_us);
-        (calls.len(), recent.filter(is_new).count())
+        let operations = self.operations();
+        let is_new = |operation: &&Operation| {
+            operation.response().is_some() && from_us <= operation.began_us
+        };
+        // The newest operations are at the end, and an old one lasts no longer than its deadline.
+        let recent = operations.iter().rev().take_while(|operation| from_us <= operation.began_us);
+        (operations.len(), recent.filter(is_new).count())
     }
 
     pub(crate) fn elapsed_us(&self) -> u64 {
@@ -148,21 +148,21 @@ impl Recorder {
     }
 
     pub(crate) fn history(&self) -> History {
-        History { calls: self.calls().clone() }
+        History { operations: self.operations().clone() }
     }
 
     /// Removes and returns the history.
     pub(crate) fn take(&self) -> History {
-        let mut calls = std::mem::take(&mut *self.calls());
+        let mut operations = std::mem::take(&mut *self.operations());
         let end = self.elapsed_us();
-        for call in &mut calls {
-            call.ended_us = call.ended_us.min(end);
+        for operation in &mut operations {
+            operation.ended_us = operation.ended_us.min(end);
         }
-        History { calls }
+        History { operations }
     }
 
-    fn calls(&self) -> MutexGuard<'_, Vec<Call>> {
-        self.calls.lock().expect("no holder panics")
+    fn operations(&self) -> MutexGuard<'_, Vec<Operation>> {
+        self.operations.lock().expect("the lock is not poisoned")
     }
 }
 

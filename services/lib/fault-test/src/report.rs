@@ -1,4 +1,4 @@
-//! The report of a proof: one HTML file without external resources, and the raw history.
+//! The report of a fault test: one HTML file without external resources, and the raw history.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -8,97 +8,101 @@ use serde_json::Value;
 
 use crate::Workload;
 use crate::faults::Fault;
-use crate::history::{Call, History, Outcome};
-use crate::observation::{Mark, NodeLine};
+use crate::history::{History, Operation, Outcome};
+use crate::observer::{NodeEvent, NodeTimeline};
 use crate::run::{Outage, TestRun};
 
 const PAGE: &str = include_str!("../page/report.html");
 const STYLE: &str = include_str!("../page/report.css");
 const SCRIPT: &str = include_str!("../page/report.js");
-/// The most calls that the page draws. Of more, every so many answered ones are left out.
-const CALLS_LIMIT: usize = 100_000;
+/// The most operations that the page draws. Beyond that, the successful ones are sampled.
+const OPERATIONS_LIMIT: usize = 100_000;
 
 #[derive(Serialize)]
 struct Data<'a> {
     system: &'a str,
     about: &'a str,
-    holds: bool,
-    /// The command that repeats the proof.
+    passed: bool,
+    /// The command that repeats the test.
     command: String,
     /// Milliseconds since 1970.
     began_ms: u64,
     ended_us: u64,
-    results: Vec<Verdict<'a>>,
+    results: Vec<ResultRow<'a>>,
     outages: Vec<Outage>,
     faults: &'a [Fault],
-    nodes: &'a [NodeLine],
-    marks: &'a [Mark],
-    /// The number of answered, failed and unknown calls.
+    nodes: &'a [NodeTimeline],
+    events: &'a [NodeEvent],
+    /// The numbers of successful, failed and unknown operations.
     counts: [usize; 3],
-    /// Of this many answered calls, one is shown.
+    /// The page shows one of this many successful operations.
     step: usize,
-    calls: Vec<Row<'a>>,
+    operations: Vec<Row<'a>>,
 }
 
 #[derive(Serialize)]
-struct Verdict<'a> {
+struct ResultRow<'a> {
     title: &'a str,
     checked: u64,
-    holds: Option<bool>,
+    passed: Option<bool>,
     reason: Option<&'a str>,
-    /// Places in the calls of the page.
-    calls: Vec<usize>,
+    /// Indexes into the operations of the page.
+    operations: Vec<usize>,
 }
 
-/// Client, operation, begin, end, kind of the outcome, input, and answer or reason.
+/// Client, name, begin, end, kind of the outcome, input, and response or error.
 type Row<'a> = (u64, &'a str, u64, u64, usize, &'a Value, &'a Value);
 
 /// Writes the report as one HTML file.
-pub fn html(workload: &Workload, command: String, proof: &TestRun) -> String {
-    let history = &proof.history;
-    let step = history.calls.len().div_ceil(CALLS_LIMIT).max(1);
-    let shown_calls = proof.results.iter().flat_map(|result| &result.violation);
+pub fn html(workload: &Workload, command: String, test_run: &TestRun) -> String {
+    let history = &test_run.history;
+    let step = history.operations.len().div_ceil(OPERATIONS_LIMIT).max(1);
+    let violations = test_run.results.iter().flat_map(|result| &result.violation);
     let important: BTreeSet<_> =
-        shown_calls.flat_map(|violation| &violation.calls).copied().collect();
-    let is_shown = |place: &usize| {
-        let is_answered = history.calls[*place].answer().is_some();
-        place.is_multiple_of(step) || important.contains(place) || !is_answered
+        violations.flat_map(|violation| &violation.operations).copied().collect();
+    let is_shown = |index: &usize| {
+        let has_succeeded = history.operations[*index].response().is_some();
+        index.is_multiple_of(step) || important.contains(index) || !has_succeeded
     };
-    let shown: Vec<_> = (0..history.calls.len()).filter(is_shown).collect();
-    let reasons: Vec<_> = shown.iter().map(|place| reason(&history.calls[*place])).collect();
-    let rows = shown.iter().zip(&reasons).map(|(place, reason)| {
-        let Call { client, operation, input, began_us, ended_us, outcome } = &history.calls[*place];
-        let answer = if let Outcome::Answered(answer) = outcome { answer } else { reason };
-        (*client, *operation, *began_us, *ended_us, kind(outcome), input, answer)
+    let shown: Vec<_> = (0..history.operations.len()).filter(is_shown).collect();
+    let reasons: Vec<_> = shown.iter().map(|index| reason(&history.operations[*index])).collect();
+    let rows = shown.iter().zip(&reasons).map(|(index, reason)| {
+        let Operation { client, name, input, began_us, ended_us, outcome } =
+            &history.operations[*index];
+        let response = if let Outcome::Succeeded(response) = outcome { response } else { reason };
+        (*client, *name, *began_us, *ended_us, kind(outcome), input, response)
     });
     let mut counts = [0; 3];
-    history.calls.iter().for_each(|call| counts[kind(&call.outcome)] += 1);
-    let results = proof.results.iter().map(|result| {
+    history.operations.iter().for_each(|operation| counts[kind(&operation.outcome)] += 1);
+    let results = test_run.results.iter().map(|result| {
         let violation = result.violation.as_ref();
-        let calls = violation.map_or(&[][..], |violation| &violation.calls);
-        Verdict {
+        let operations = violation.map_or(&[][..], |violation| &violation.operations);
+        ResultRow {
             title: &result.title,
             checked: result.checked,
-            holds: result.holds(),
+            passed: result.passed(),
             reason: violation.map(|violation| violation.reason.as_str()),
-            calls: calls.iter().filter_map(|place| shown.binary_search(place).ok()).collect(),
+            operations: operations
+                .iter()
+                .filter_map(|index| shown.binary_search(index).ok())
+                .collect(),
         }
     });
     let data = Data {
         system: workload.system,
         about: workload.about,
-        holds: proof.holds(),
+        passed: test_run.passed(),
         command,
-        began_ms: command::watch::now().saturating_sub(proof.ended_us / 1_000),
-        ended_us: proof.ended_us,
+        began_ms: command::watch::now().saturating_sub(test_run.ended_us / 1_000),
+        ended_us: test_run.ended_us,
         results: results.collect(),
-        outages: proof.outages(),
-        faults: &proof.faults,
-        nodes: &proof.nodes,
-        marks: &proof.marks,
+        outages: test_run.outages(),
+        faults: &test_run.faults,
+        nodes: &test_run.nodes,
+        events: &test_run.events,
         counts,
         step,
-        calls: rows.collect(),
+        operations: rows.collect(),
     };
     // The data must not end the script element that contains it.
     let data = serde_json::to_string(&data).expect("the data is JSON").replace('<', "\\u003c");
@@ -108,25 +112,25 @@ pub fn html(workload: &Workload, command: String, proof: &TestRun) -> String {
 
 fn kind(outcome: &Outcome) -> usize {
     match outcome {
-        Outcome::Answered(_) => 0,
+        Outcome::Succeeded(_) => 0,
         Outcome::Failed(_) => 1,
         Outcome::Unknown(_) => 2,
     }
 }
 
-fn reason(call: &Call) -> Value {
-    match &call.outcome {
-        Outcome::Answered(_) => Value::Null,
+fn reason(operation: &Operation) -> Value {
+    match &operation.outcome {
+        Outcome::Succeeded(_) => Value::Null,
         Outcome::Failed(reason) | Outcome::Unknown(reason) => Value::String(reason.clone()),
     }
 }
 
-/// Writes the history with one JSON object per line and call.
+/// Writes the history with one JSON object per line, one for each operation.
 pub fn json_lines(history: &History) -> String {
     let mut lines = String::new();
-    for call in &history.calls {
-        let call = serde_json::to_string(call).expect("a call is JSON");
-        writeln!(lines, "{call}").expect("a string accepts every line");
+    for operation in &history.operations {
+        let operation = serde_json::to_string(operation).expect("an operation is JSON");
+        writeln!(lines, "{operation}").expect("a string accepts every line");
     }
     lines
 }
@@ -139,8 +143,11 @@ pub fn is_report(beginning: &str) -> bool {
 
 /// Whether a file that begins with this text was written by [`json_lines`].
 pub fn is_history(beginning: &str) -> bool {
-    let is_call =
-        |call: Value| ["client", "operation", "began_us"].map(|key| call.get(key).is_some());
+    let is_operation = |operation: Value| {
+        ["client", "operation", "began_us"].map(|key| operation.get(key).is_some())
+    };
     let first = beginning.lines().next();
-    first.is_none_or(|line| serde_json::from_str(line).is_ok_and(|call| is_call(call) == [true; 3]))
+    first.is_none_or(|line| {
+        serde_json::from_str(line).is_ok_and(|operation| is_operation(operation) == [true; 3])
+    })
 }

@@ -2,7 +2,7 @@
 //!
 //! A protocol has no socket, clock or task, and its random numbers come from a seed. The chassis
 //! runs it in production, and the `simulator` runs the same value with simulated faults. The
-//! dependencies in `Cargo.toml` prove that a protocol does no I/O.
+//! dependencies in `Cargo.toml` guarantee that a protocol does no I/O.
 
 pub mod trace;
 
@@ -28,7 +28,7 @@ impl Display for NodeId {
     }
 }
 
-/// Identifies a request, so that the notice with its outcome can be matched to it.
+/// Identifies a request, so that the notification with its outcome can be matched to it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RequestId(pub u64);

@@ -1,9 +1,9 @@
 //! The trace format: one line per input, effect or fault.
 //!
 //! ```text
-//!    12.345 n1 < from n2 Append { .. }
+//!    12.345 n1 < from n2 AppendEntries { .. }
 //!    12.345 n1 > persist Term(4)
-//!    12.345 n1 > to n2 Appended { .. }
+//!    12.345 n1 > to n2 AppendEntriesResponse { .. }
 //!    12.400 n2 ! crashed after 1 of 3 effects
 //! ```
 //!

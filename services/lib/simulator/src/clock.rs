@@ -40,8 +40,8 @@ impl Clock {
         if self.speed_ppm == MILLION {
             return now.saturating_add(after);
         }
-        let shown = self.read(now).saturating_add(after).as_nanos() * u128::from(MILLION);
-        self.started.saturating_add(duration(shown.div_ceil(u128::from(self.speed_ppm))))
+        let local = self.read(now).saturating_add(after).as_nanos() * u128::from(MILLION);
+        self.started.saturating_add(duration(local.div_ceil(u128::from(self.speed_ppm))))
     }
 }
 

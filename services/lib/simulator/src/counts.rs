@@ -9,8 +9,8 @@ pub struct Counts {
     pub lost: u64,
     /// Crashes.
     pub crashes: u64,
-    /// Links cut in one direction. A partition cuts several.
-    pub cuts: u64,
+    /// Links partitioned in one direction. The partition of a group counts each of its links.
+    pub partitions: u64,
     /// Pauses.
     pub pauses: u64,
     /// Unsynced records lost in a crash.

@@ -6,43 +6,34 @@ use std::time::Duration;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
-use crate::member::{Arrival, Incarnation, Member, Moment, ScheduledCrash};
+use crate::member::{Arrival, Crash, CrashPoint, Incarnation, Member, ScheduledCrash};
 use crate::{Event, FaultProfile, FaultRate, Simulator, Step};
 use protocol::{Effect, NodeId, Outbox, Protocol};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
     Crash,
-    Cut,
+    Partition,
     Pause,
-}
-
-/// A crash in the current step.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Crash {
-    /// The number of effects that are performed first.
-    pub(super) kept: usize,
-    /// Time until the restart. `None` if the node stays down.
-    pub(super) down: Option<Duration>,
 }
 
 /// Manual faults. Unknown nodes are ignored.
 impl<P: Protocol> Simulator<P> {
-    /// Replaces the fault profile. Faults that have already begun end as planned: cut links are
-    /// restored, and paused and crashed nodes return.
+    /// Replaces the fault profile. Faults that have already begun end as planned: partitions
+    /// heal, and paused and crashed nodes return.
     pub fn set_fault_profile(&mut self, profile: FaultProfile) {
         self.profile = profile;
         self.profile_number += 1;
         for incarnation in self.members.values_mut().flat_map(|member| &mut member.incarnation) {
-            incarnation.scheduled_crash.take_if(|crash| crash.down.is_some());
+            incarnation.scheduled_crash.take_if(|crash| crash.downtime.is_some());
         }
         self.schedule_fault(Fault::Crash);
-        self.schedule_fault(Fault::Cut);
+        self.schedule_fault(Fault::Partition);
         self.schedule_fault(Fault::Pause);
     }
 
-    /// Ends all faults so that pending work can finish: no more losses, cuts, pauses or crashes,
-    /// and all nodes start. Latency, duplicates, clock drift and slow disks remain.
+    /// Ends all faults so that pending work can finish: no more losses, partitions, pauses or
+    /// crashes, and all nodes start. Latency, duplicates, clock drift and slow disks remain.
     pub fn heal(&mut self) {
         self.set_fault_profile(self.profile.healed());
         self.heal_all_links();
@@ -60,7 +51,7 @@ impl<P: Protocol> Simulator<P> {
         let member = self.members.entry(node).or_insert_with(Member::new);
         if member.incarnation.is_none() {
             let epoch = member.epoch;
-            self.post(self.now, Event::Start(node, epoch));
+            self.schedule(self.now, Event::Start(node, epoch));
         }
     }
 
@@ -77,7 +68,7 @@ impl<P: Protocol> Simulator<P> {
     pub fn crash_after(&mut self, node: NodeId, kept: usize) {
         if let Some(incarnation) = self.running_mut(node) {
             incarnation.scheduled_crash =
-                Some(ScheduledCrash { moment: Moment::After(kept), down: None });
+                Some(ScheduledCrash { point: CrashPoint::After(kept), downtime: None });
         }
     }
 
@@ -102,40 +93,40 @@ impl<P: Protocol> Simulator<P> {
             return;
         };
         self.member(node).epoch += 1;
-        self.trace_fault(node, format_args!("resumed, {} waited", waiting.len()));
+        self.trace_fault(node, format_args!("resumed with {} queued", waiting.len()));
         // A process that wakes up may check its timers or its inbox first.
         if self.random.random() {
             waiting.sort_by_key(|arrival| !is_timer(arrival));
         }
         for arrival in waiting {
-            self.post(self.now, Event::Arrive(node, arrival));
+            self.schedule(self.now, Event::Arrive(node, arrival));
         }
     }
 
-    /// Cuts the link in one direction.
-    pub fn cut(&mut self, from: NodeId, to: NodeId) {
+    /// Partitions the link in one direction.
+    pub fn partition_one_way(&mut self, from: NodeId, to: NodeId) {
         let serial = self.next_serial();
-        self.cut_link(from, to, serial);
+        self.partition_link(from, to, serial);
     }
 
-    /// Restores the link in one direction.
-    pub fn mend(&mut self, from: NodeId, to: NodeId) {
-        if self.cuts.remove(&(from, to)).is_some() {
-            self.trace_fault(from, format_args!("link to {to} mended"));
+    /// Heals the link in one direction.
+    pub fn heal_one_way(&mut self, from: NodeId, to: NodeId) {
+        if self.partitions.remove(&(from, to)).is_some() {
+            self.trace_fault(from, format_args!("link to {to} healed"));
         }
     }
 
-    /// Cuts all links between `group` and the other nodes, in both directions.
+    /// Partitions `group` from the other nodes, in both directions.
     pub fn partition(&mut self, group: impl IntoIterator<Item = NodeId>) {
         let group = group.into_iter().collect();
         let serial = self.next_serial();
-        self.cut_group(&group, serial);
+        self.partition_group(&group, serial);
     }
 
-    /// Restores all links.
+    /// Heals all links.
     pub fn heal_all_links(&mut self) {
-        for (from, to) in self.cuts.keys().copied().collect::<Vec<_>>() {
-            self.mend(from, to);
+        for (from, to) in self.partitions.keys().copied().collect::<Vec<_>>() {
+            self.heal_one_way(from, to);
         }
     }
 
@@ -150,9 +141,9 @@ impl<P: Protocol> Simulator<P> {
         incarnation.is_some_and(|incarnation| incarnation.waiting.is_some())
     }
 
-    /// Whether the link in this direction is cut.
-    pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.cuts.contains_key(&(from, to))
+    /// Whether the link in this direction is partitioned.
+    pub fn is_partitioned(&self, from: NodeId, to: NodeId) -> bool {
+        self.partitions.contains_key(&(from, to))
     }
 }
 
@@ -165,10 +156,11 @@ impl<P: Protocol> Simulator<P> {
         None
     }
 
-    pub(super) fn mend_scheduled(&mut self, serial: u64) -> Option<Step<P>> {
-        let mended = self.cuts.extract_if(.., |_, cut| *cut == serial).collect::<Vec<_>>();
-        for ((from, to), _) in mended {
-            self.trace_fault(from, format_args!("link to {to} mended"));
+    pub(super) fn heal_scheduled(&mut self, serial: u64) -> Option<Step<P>> {
+        let healed =
+            self.partitions.extract_if(.., |_, partition| *partition == serial).collect::<Vec<_>>();
+        for ((from, to), _) in healed {
+            self.trace_fault(from, format_args!("link to {to} healed"));
         }
         None
     }
@@ -178,11 +170,11 @@ impl<P: Protocol> Simulator<P> {
             && let Some(rate) = self.rate(fault)
         {
             self.schedule_fault(fault);
-            let lasting = rate.draw_lasting(&mut self.random);
+            let duration = rate.draw_duration(&mut self.random);
             match fault {
-                Fault::Crash => self.schedule_crash(lasting),
-                Fault::Cut => self.cut_random_link(lasting),
-                Fault::Pause => self.pause_random_node(lasting),
+                Fault::Crash => self.schedule_crash(duration),
+                Fault::Partition => self.partition_at_random(duration),
+                Fault::Pause => self.pause_random_node(duration),
             }
         }
         None
@@ -190,38 +182,38 @@ impl<P: Protocol> Simulator<P> {
 
     /// Returns the crash if one is scheduled for this step, whose effects are in `outbox`.
     pub(super) fn crash_within(&mut self, node: NodeId, outbox: &Outbox<P>) -> Option<Crash> {
-        let ScheduledCrash { moment, down } = self.running_mut(node)?.scheduled_crash?;
+        let ScheduledCrash { point, downtime } = self.running_mut(node)?.scheduled_crash?;
         let effects = outbox.effects();
-        let kept = match moment {
-            Moment::After(kept) => kept.min(effects.len()),
-            Moment::Persisting if !effects.iter().any(is_persist) => return None,
+        let kept = match point {
+            CrashPoint::After(kept) => kept.min(effects.len()),
+            CrashPoint::Persisting if !effects.iter().any(is_persist) => return None,
             // Half of these crashes happen at the end of the sync, where the effects after a record
             // are performed.
-            Moment::Persisting if self.profile.has_slow_disks() && self.random.random() => {
+            CrashPoint::Persisting if self.profile.has_slow_disks() && self.random.random() => {
                 self.incarnation(node).scheduled_crash =
-                    Some(ScheduledCrash { moment: Moment::Synced, down });
+                    Some(ScheduledCrash { point: CrashPoint::Synced, downtime });
                 return None;
             }
-            Moment::Synced => return None,
-            Moment::Any | Moment::Persisting => self.random.random_range(0..=effects.len()),
+            CrashPoint::Synced => return None,
+            CrashPoint::Any | CrashPoint::Persisting => self.random.random_range(0..=effects.len()),
         };
-        Some(Crash { kept, down })
+        Some(Crash { kept, downtime })
     }
 
     /// Ends the current incarnation of a node and sends hints to its peers.
-    pub(super) fn apply_crash(&mut self, node: NodeId, down: Option<Duration>) {
+    pub(super) fn apply_crash(&mut self, node: NodeId, downtime: Option<Duration>) {
         self.counts.crashes += 1;
         let member = self.member(node);
         member.epoch += 1;
         let epoch = member.epoch;
-        if let Some(fallen) = member.incarnation.take() {
-            self.keep_unsynced(node, fallen.disk);
-            for arrival in fallen.waiting.unwrap_or_default() {
+        if let Some(crashed) = member.incarnation.take() {
+            self.keep_unsynced(node, crashed.disk);
+            for arrival in crashed.waiting.unwrap_or_default() {
                 self.drop_arrival(node, arrival);
             }
         }
-        if let Some(down) = down {
-            self.post_after(down, Event::Start(node, epoch));
+        if let Some(downtime) = downtime {
+            self.schedule_after(downtime, Event::Start(node, epoch));
         }
         for peer in self.running() {
             self.hint(peer, node);
@@ -230,15 +222,15 @@ impl<P: Protocol> Simulator<P> {
 
     fn schedule_fault(&mut self, fault: Fault) {
         if let Some(rate) = self.rate(fault) {
-            let between = rate.draw_between(&mut self.random);
-            self.post_after(between, Event::Fault(fault, self.profile_number));
+            let interval = rate.draw_interval(&mut self.random);
+            self.schedule_after(interval, Event::Fault(fault, self.profile_number));
         }
     }
 
     fn rate(&self, fault: Fault) -> Option<FaultRate> {
         match fault {
             Fault::Crash => self.profile.crashes,
-            Fault::Cut => self.profile.cuts,
+            Fault::Partition => self.profile.partitions,
             Fault::Pause => self.profile.pauses,
         }
     }
@@ -246,7 +238,7 @@ impl<P: Protocol> Simulator<P> {
     /// Schedules the crash of a random node. Half of the crashes wait for a step that persists a
     /// record, because errors are most likely there. A second crash makes the node fail in its next
     /// step.
-    fn schedule_crash(&mut self, down: Duration) {
+    fn schedule_crash(&mut self, downtime: Duration) {
         let Some(node) = self.running().choose(&mut self.random).copied() else {
             return;
         };
@@ -254,59 +246,59 @@ impl<P: Protocol> Simulator<P> {
         let Some(incarnation) = self.running_mut(node) else {
             return;
         };
-        let moment = match incarnation.scheduled_crash {
-            None if wait_for_record => Moment::Persisting,
-            None => Moment::Any,
-            Some(ScheduledCrash { down: None, .. }) => return,
-            Some(ScheduledCrash { down: Some(_), .. }) => Moment::Any,
+        let point = match incarnation.scheduled_crash {
+            None if wait_for_record => CrashPoint::Persisting,
+            None => CrashPoint::Any,
+            Some(ScheduledCrash { downtime: None, .. }) => return,
+            Some(ScheduledCrash { downtime: Some(_), .. }) => CrashPoint::Any,
         };
-        incarnation.scheduled_crash = Some(ScheduledCrash { moment, down: Some(down) });
+        incarnation.scheduled_crash = Some(ScheduledCrash { point, downtime: Some(downtime) });
     }
 
-    /// Cuts a random link in one direction, or partitions a random group.
-    fn cut_random_link(&mut self, lasting: Duration) {
+    /// Partitions a random link in one direction, or a random group.
+    fn partition_at_random(&mut self, duration: Duration) {
         let serial = self.next_serial();
         let members = self.members();
         if self.random.random() {
             let mut ends = members.choose_multiple(&mut self.random, 2).copied();
             if let (Some(from), Some(to)) = (ends.next(), ends.next()) {
-                self.cut_link(from, to, serial);
+                self.partition_link(from, to, serial);
             }
         } else {
             let group = members.into_iter().filter(|_| self.random.random()).collect();
-            self.cut_group(&group, serial);
+            self.partition_group(&group, serial);
         }
-        self.post_after(lasting, Event::Mend(serial));
+        self.schedule_after(duration, Event::Heal(serial));
     }
 
-    fn pause_random_node(&mut self, lasting: Duration) {
-        let awake: Vec<_> =
+    fn pause_random_node(&mut self, duration: Duration) {
+        let unpaused: Vec<_> =
             self.running().into_iter().filter(|node| !self.is_paused(*node)).collect();
-        let Some(node) = awake.choose(&mut self.random).copied() else {
+        let Some(node) = unpaused.choose(&mut self.random).copied() else {
             return;
         };
         self.pause(node);
         let epoch = self.member(node).epoch;
-        self.post_after(lasting, Event::Resume(node, epoch));
+        self.schedule_after(duration, Event::Resume(node, epoch));
     }
 
-    fn cut_group(&mut self, group: &BTreeSet<NodeId>, serial: u64) {
+    fn partition_group(&mut self, group: &BTreeSet<NodeId>, serial: u64) {
         let (inside, outside): (Vec<_>, Vec<_>) =
             self.members().into_iter().partition(|node| group.contains(node));
         for inner in inside {
             for outer in &outside {
-                self.cut_link(inner, *outer, serial);
-                self.cut_link(*outer, inner, serial);
+                self.partition_link(inner, *outer, serial);
+                self.partition_link(*outer, inner, serial);
             }
         }
     }
 
-    /// Cuts a link unless it is already cut. The first cut determines when the link returns.
-    fn cut_link(&mut self, from: NodeId, to: NodeId, serial: u64) {
-        if !self.is_cut(from, to) {
-            self.cuts.insert((from, to), serial);
-            self.counts.cuts += 1;
-            self.trace_fault(from, format_args!("link to {to} cut"));
+    /// Partitions a link unless it already is. The first partition determines when it heals.
+    fn partition_link(&mut self, from: NodeId, to: NodeId, serial: u64) {
+        if !self.is_partitioned(from, to) {
+            self.partitions.insert((from, to), serial);
+            self.counts.partitions += 1;
+            self.trace_fault(from, format_args!("link to {to} partitioned"));
             self.hint(from, to);
         }
     }

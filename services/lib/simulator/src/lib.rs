@@ -6,7 +6,7 @@
 //! # use std::time::Duration;
 //! # fn survives<P: Protocol>(seed: u64, make: fn(NodeId, Vec<P::Record>, u64) -> P) {
 //! let mut simulator = Simulator::new(seed, (1..=3).map(NodeId), make);
-//! simulator.set_fault_profile(FaultProfile::stormy());
+//! simulator.set_fault_profile(FaultProfile::harsh());
 //! while let Some(step) = simulator.step_until(Duration::from_secs(10)) {
 //!     // Handle `step.notifications`, send requests with `simulator.request(..)`, and check the
 //!     // invariants of all `simulator.nodes()`.
@@ -25,14 +25,14 @@
 //!
 //! - **Messages** may be lost, duplicated, delayed and reordered, but not altered or forged. They
 //!   may arrive after a crash of their sender, and at a later incarnation of their receiver.
-//! - **A cut** affects one direction, including messages that are already on their way.
+//! - **A partition** blocks each direction of a link separately, including messages in flight.
 //! - **A crash** happens between two effects of a step: the effects before it are performed, the
 //!   others are not. Timers, memory and queued inputs are lost. The next incarnation gets the
 //!   durable records in order, and a new seed.
 //! - **A slow disk** delays records and all later effects except timers until a sync ends. The node
 //!   continues to process inputs, and their records share the next sync. After a crash, any prefix
-//!   of the unsynced records may survive, and with [`set_tear`](Simulator::set_tear) a part of the
-//!   next one.
+//!   of the unsynced records may survive, and with [`set_torn_write`](Simulator::set_tear) a part
+//!   of the next one.
 //! - **A paused node** receives everything late, after it resumes. Timers may then fire before
 //!   earlier messages are processed. Records of a running sync may be lost until then.
 //! - **A node's clock** starts at zero with each start and drifts as the fault profile allows.
@@ -48,12 +48,22 @@
 //!   sync. The simulated order is at least as dangerous.
 //! - Bandwidth, message sizes and connections. Links do not preserve the order of messages.
 //! - Byzantine nodes, clocks that jump, and two simultaneous incarnations of a node.
-//! - Remote callers. A request reaches its node or is dropped, and every performed notice is
-//!   delivered.
+//! - Remote callers. A request reaches its node or is dropped, and every performed
+//!   notification is delivered.
+//!
+//! # Files
+//!
+//! - `lib.rs`: the event queue and the network.
+//! - `fault_profile.rs`, `faults.rs`: which faults happen, and how they are injected.
+//! - `member.rs`, `clock.rs`, `disk.rs`: the state of a node.
+//! - `durability.rs`: syncs, and the loss of records in a crash.
+//! - `counts.rs`: statistics.
+//! - `script.rs`: golden scripts.
 
 mod clock;
 mod counts;
 mod disk;
+mod durability;
 mod fault_profile;
 mod faults;
 mod member;
@@ -70,8 +80,8 @@ use rand::{Rng, SeedableRng};
 use self::clock::Clock;
 pub use self::counts::Counts;
 pub use self::fault_profile::{FaultProfile, FaultRate};
-use self::faults::{Crash, Fault};
-use self::member::{Arrival, Incarnation, Member};
+use self::faults::Fault;
+use self::member::{Arrival, Crash, Incarnation, Member};
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace};
 
 /// Detects protocols that arm zero-delay timers forever.
@@ -88,24 +98,24 @@ pub struct Simulator<P: Protocol> {
     /// Future events by time and serial number.
     events: BTreeMap<(Duration, u64), Event<P>>,
     members: BTreeMap<NodeId, Member<P>>,
-    make: Box<Make<P>>,
+    create: Box<Factory<P>>,
     profile: FaultProfile,
     /// Incremented with each fault profile. Scheduled faults of an older profile are ignored.
     profile_number: u64,
-    /// Cut links, with the serial number of the cut.
-    cuts: BTreeMap<(NodeId, NodeId), u64>,
+    /// Partitioned links as `(from, to)`, with the serial number of the partition.
+    partitions: BTreeMap<(NodeId, NodeId), u64>,
     counts: Counts,
-    tear: Option<Tear<P>>,
+    tear: Option<TornWrite<P>>,
     trace: Option<String>,
     /// Reused between steps to avoid allocations.
     outbox: Outbox<P>,
 }
 
 /// Creates the next incarnation of a node from its id, its records and a seed.
-type Make<P> = dyn FnMut(NodeId, Vec<<P as Protocol>::Record>, u64) -> P;
+type Factory<P> = dyn FnMut(NodeId, Vec<<P as Protocol>::Record>, u64) -> P;
 
 /// Returns the remains of a record that was being written during a crash.
-type Tear<P> = fn(&<P as Protocol>::Record, &mut StdRng) -> Option<<P as Protocol>::Record>;
+type TornWrite<P> = fn(&<P as Protocol>::Record, &mut StdRng) -> Option<<P as Protocol>::Record>;
 
 enum Event<P: Protocol> {
     /// An input or the end of a sync arrives at a node.
@@ -114,8 +124,8 @@ enum Event<P: Protocol> {
     Start(NodeId, u64),
     /// A paused node resumes, if its state has not changed since.
     Resume(NodeId, u64),
-    /// All links with this cut return.
-    Mend(u64),
+    /// The partition with this serial number heals.
+    Heal(u64),
     /// A random fault happens, if the fault profile has not changed since.
     Fault(Fault, u64),
 }
@@ -136,12 +146,12 @@ pub struct Step<P: Protocol> {
 impl<P: Protocol> Simulator<P> {
     /// Creates a system whose `members` all start at time zero, without faults.
     ///
-    /// `make` creates the next incarnation of a node from its id, its durable records in order, and
-    /// a seed.
+    /// `create` creates the next incarnation of a node from its id, its durable records in order,
+    /// and a seed.
     pub fn new(
         seed: u64,
         members: impl IntoIterator<Item = NodeId>,
-        make: impl FnMut(NodeId, Vec<P::Record>, u64) -> P + 'static,
+        create: impl FnMut(NodeId, Vec<P::Record>, u64) -> P + 'static,
     ) -> Self {
         let mut simulator = Self {
             seed,
@@ -151,10 +161,10 @@ impl<P: Protocol> Simulator<P> {
             serial: 0,
             events: BTreeMap::new(),
             members: BTreeMap::new(),
-            make: Box::new(make),
-            profile: FaultProfile::calm(),
+            create: Box::new(create),
+            profile: FaultProfile::reliable(),
             profile_number: 0,
-            cuts: BTreeMap::new(),
+            partitions: BTreeMap::new(),
             counts: Counts::default(),
             tear: None,
             trace: None,
@@ -176,11 +186,11 @@ impl<P: Protocol> Simulator<P> {
         step
     }
 
-    /// Runs until the time `until` (inclusive) and passes each step to `react`, which can inspect
+    /// Runs until the time `until` (inclusive) and passes each step to `on_step`, which can inspect
     /// nodes, send requests and inject faults.
-    pub fn run_until(&mut self, until: Duration, mut react: impl FnMut(&mut Self, Step<P>)) {
+    pub fn run_until(&mut self, until: Duration, mut on_step: impl FnMut(&mut Self, Step<P>)) {
         while let Some(step) = self.step_until(until) {
-            react(self, step);
+            on_step(self, step);
         }
     }
 
@@ -191,7 +201,7 @@ impl<P: Protocol> Simulator<P> {
 
     /// Sends a request to `node` at the time `at`, or now if that has passed.
     pub fn request_at(&mut self, at: Duration, node: NodeId, request: P::Request) {
-        self.post(at, Event::Arrive(node, Arrival::Request(request)));
+        self.schedule(at, Event::Arrive(node, Arrival::Request(request)));
     }
 
     /// Returns the time since the simulation started.
@@ -258,7 +268,7 @@ impl<P: Protocol> Simulator<P> {
                 Event::Arrive(node, arrival) => self.arrive(node, arrival),
                 Event::Start(node, epoch) => self.start_incarnation(node, epoch),
                 Event::Resume(node, epoch) => self.resume_scheduled(node, epoch),
-                Event::Mend(serial) => self.mend_scheduled(serial),
+                Event::Heal(serial) => self.heal_scheduled(serial),
                 Event::Fault(fault, profile_number) => self.inject_fault(fault, profile_number),
             };
             if step.is_some() {
@@ -299,8 +309,8 @@ impl<P: Protocol> Simulator<P> {
                 incarnation.timers.remove(&timer);
                 Input::Timeout(timer)
             }
-            Arrival::Message(from, message) if self.cuts.contains_key(&(from, node)) => {
-                self.drop_on_cut_link(from, node, &message);
+            Arrival::Message(from, message) if self.partitions.contains_key(&(from, node)) => {
+                self.drop_on_partition(from, node, &message);
                 return None;
             }
             Arrival::Message(from, message) => Input::Message(from, message),
@@ -315,11 +325,11 @@ impl<P: Protocol> Simulator<P> {
     fn drop_arrival(&mut self, node: NodeId, arrival: Arrival<P>) -> Option<Step<P>> {
         match arrival {
             Arrival::Message(from, message) => {
-                self.trace_fault(from, format_args!("in vain to {node} {message:?}"));
+                self.trace_fault(from, format_args!("dropped (node down) to {node} {message:?}"));
                 self.hint(from, node);
             }
             Arrival::Request(request) => {
-                self.trace_fault(node, format_args!("not there for {request:?}"));
+                self.trace_fault(node, format_args!("dropped (node down) request {request:?}"));
             }
             Arrival::Timer(..) | Arrival::Unreachable(_) | Arrival::Synced(_) => (),
         }
@@ -338,7 +348,7 @@ impl<P: Protocol> Simulator<P> {
         }
         let clock = Clock::start(self.now, self.profile.drift_ppm, &mut self.random);
         let seed = self.random.random();
-        let protocol = (self.make)(node, records, seed);
+        let protocol = (self.create)(node, records, seed);
         self.member(node).incarnation = Some(Incarnation::new(protocol, clock));
         Some(self.handle_input(node, Input::Start))
     }
@@ -348,7 +358,7 @@ impl<P: Protocol> Simulator<P> {
         self.steps_without_time += 1;
         assert!(
             self.steps_without_time < STEPS_WITHOUT_TIME_LIMIT,
-            "{node} lets no time pass: {input:?}"
+            "{node} does not let time advance: {input:?}"
         );
         self.counts.steps += 1;
         if let Some(trace) = &mut self.trace {
@@ -360,14 +370,14 @@ impl<P: Protocol> Simulator<P> {
         incarnation.protocol.step(incarnation.clock.read(now), input, &mut outbox);
 
         let crash = self.crash_within(node, &outbox);
-        let whole = outbox.effects().len();
-        let kept = crash.map_or(whole, |crash| crash.kept);
+        let total = outbox.effects().len();
+        let kept = crash.map_or(total, |crash| crash.kept);
         let mut notifications = Vec::new();
         for effect in outbox.drain().take(kept) {
             self.perform_or_queue(node, effect, &mut notifications);
         }
         self.outbox = outbox;
-        self.finish_step(node, notifications, whole, crash)
+        self.finish_step(node, notifications, total, crash)
     }
 
     /// Applies the crash, or starts a sync if there is none.
@@ -375,13 +385,13 @@ impl<P: Protocol> Simulator<P> {
         &mut self,
         node: NodeId,
         notifications: Vec<P::Notification>,
-        whole: usize,
+        total: usize,
         crash: Option<Crash>,
     ) -> Step<P> {
         match crash {
-            Some(Crash { kept, down }) => {
-                self.trace_fault(node, format_args!("crashed after {kept} of {whole} effects"));
-                self.apply_crash(node, down);
+            Some(Crash { kept, downtime }) => {
+                self.trace_fault(node, format_args!("crashed after {kept} of {total} effects"));
+                self.apply_crash(node, downtime);
             }
             None => self.begin_sync(node),
         }
@@ -404,7 +414,7 @@ impl<P: Protocol> Simulator<P> {
                 let incarnation = self.incarnation(node);
                 incarnation.timers.insert(timer, serial);
                 let due = incarnation.clock.due(now, after);
-                self.post(due, Event::Arrive(node, Arrival::Timer(timer, serial)));
+                self.schedule(due, Event::Arrive(node, Arrival::Timer(timer, serial)));
             }
             Effect::Disarm(timer) => {
                 self.incarnation(node).timers.remove(&timer);
@@ -416,42 +426,43 @@ impl<P: Protocol> Simulator<P> {
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, message: P::Message) {
-        if self.cuts.contains_key(&(from, to)) {
-            return self.drop_on_cut_link(from, to, &message);
+        if self.partitions.contains_key(&(from, to)) {
+            return self.drop_on_partition(from, to, &message);
         }
         if self.chance(self.profile.loss) {
             self.counts.lost += 1;
             return self.trace_fault(from, format_args!("lost to {to} {message:?}"));
         }
-        if self.chance(self.profile.repetition) {
-            self.trace_fault(from, format_args!("repeated to {to} {message:?}"));
-            self.post_travelling(to, Arrival::Message(from, message.clone()));
+        if self.chance(self.profile.duplication) {
+            self.trace_fault(from, format_args!("duplicated to {to} {message:?}"));
+            self.schedule_with_latency(to, Arrival::Message(from, message.clone()));
         }
-        self.post_travelling(to, Arrival::Message(from, message));
+        self.schedule_with_latency(to, Arrival::Message(from, message));
     }
 
-    fn drop_on_cut_link(&mut self, from: NodeId, to: NodeId, message: &P::Message) {
-        self.trace_fault(from, format_args!("stopped to {to} {message:?}"));
+    fn drop_on_partition(&mut self, from: NodeId, to: NodeId, message: &P::Message) {
+        self.trace_fault(from, format_args!("dropped (partition) to {to} {message:?}"));
         self.hint(from, to);
     }
 
-    /// Perhaps notifies `node`, after the usual latency, that it cannot reach `peer`.
+    /// With the probability `hint`, notifies `node` after the usual latency that `peer` is
+    /// unreachable.
     fn hint(&mut self, node: NodeId, peer: NodeId) {
         if self.chance(self.profile.hint) {
-            self.post_travelling(node, Arrival::Unreachable(peer));
+            self.schedule_with_latency(node, Arrival::Unreachable(peer));
         }
     }
 
-    fn post_travelling(&mut self, to: NodeId, arrival: Arrival<P>) {
+    fn schedule_with_latency(&mut self, to: NodeId, arrival: Arrival<P>) {
         let latency = self.profile.draw_latency(&mut self.random);
-        self.post_after(latency, Event::Arrive(to, arrival));
+        self.schedule_after(latency, Event::Arrive(to, arrival));
     }
 
-    fn post_after(&mut self, after: Duration, event: Event<P>) {
-        self.post(self.now.saturating_add(after), event);
+    fn schedule_after(&mut self, after: Duration, event: Event<P>) {
+        self.schedule(self.now.saturating_add(after), event);
     }
 
-    fn post(&mut self, at: Duration, event: Event<P>) {
+    fn schedule(&mut self, at: Duration, event: Event<P>) {
         let serial = self.next_serial();
         self.events.insert((at.max(self.now), serial), event);
     }
@@ -466,7 +477,7 @@ impl<P: Protocol> Simulator<P> {
     }
 
     fn member(&mut self, node: NodeId) -> &mut Member<P> {
-        self.members.get_mut(&node).expect("a member stays one for ever")
+        self.members.get_mut(&node).expect("members are never removed")
     }
 
     fn incarnation(&mut self, node: NodeId) -> &mut Incarnation<P> {
@@ -481,7 +492,7 @@ impl<P: Protocol> Simulator<P> {
 }
 
 fn write_line(trace: &mut String, line: impl Display) {
-    writeln!(trace, "{line}").expect("a string takes every line");
+    writeln!(trace, "{line}").expect("writing to a string cannot fail");
 }
 
 /// Prints the seed if a test fails.

@@ -68,15 +68,26 @@ pub(super) enum Arrival<P: Protocol> {
     Synced(u64),
 }
 
+/// A crash in the current step.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ScheduledCrash {
-    pub(super) moment: Moment,
+pub(super) struct Crash {
+    /// The number of effects that are performed first.
+    pub(super) kept: usize,
     /// Time until the restart. `None` if the node stays down.
-    pub(super) down: Option<Duration>,
+    pub(super) downtime: Option<Duration>,
 }
 
+/// A crash in a future step.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Moment {
+pub(super) struct ScheduledCrash {
+    pub(super) point: CrashPoint,
+    /// Time until the restart. `None` if the node stays down.
+    pub(super) downtime: Option<Duration>,
+}
+
+/// When a scheduled crash happens.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum CrashPoint {
     /// In the next step, after this many effects.
     After(usize),
     /// In the next step, after a random number of effects.

@@ -10,10 +10,10 @@
 //! | `request n1 …` | sends a request; the arguments depend on the scenario |
 //! | `crash n1`, `crash n1 after=2` | crashes a node now, or after two effects of its next step |
 //! | `pause n1`, `resume n1` | |
-//! | `cut n1 n2`, `mend n1 n2` | the link from n1 to n2, in one direction |
-//! | `partition n1 n2` | cuts all links between these nodes and the others |
+//! | `partition_one_way n1 n2`, `heal_one_way n1 n2` | blocks or restores messages from n1 to n2 |
+//! | `partition n1 n2` | partitions these nodes from the others |
 //! | `heal` | ends all faults and starts all nodes |
-//! | `profile calm loss=0.1 latency=20ms` | changes to the fault profile |
+//! | `profile reliable loss=0.1 latency=20ms` | changes to the fault profile |
 //! | `view n1`, `records n1` | prints the view or the durable records |
 //!
 //! Each command also processes all events that are due immediately.
@@ -34,7 +34,7 @@ pub trait Scenario: Default + 'static {
     type Protocol: Protocol;
 
     /// Creates the next incarnation of a node from its id, its records and a seed.
-    fn make(
+    fn create(
         node: NodeId,
         records: Vec<<Self::Protocol as Protocol>::Record>,
         seed: u64,
@@ -47,7 +47,7 @@ pub trait Scenario: Default + 'static {
     ) -> Result<<Self::Protocol as Protocol>::Request, Box<dyn Error>>;
 
     /// Returns the node with this name, if it has another name than `n1`.
-    fn named(_name: &str) -> Option<NodeId> {
+    fn find_node(_name: &str) -> Option<NodeId> {
         None
     }
 
@@ -56,7 +56,7 @@ pub trait Scenario: Default + 'static {
         &mut self,
         _simulator: &mut Simulator<Self::Protocol>,
         _name: &str,
-        _words: &mut ArgumentConsumer<'_>,
+        _arguments: &mut ArgumentConsumer<'_>,
     ) -> Result<bool, Box<dyn Error>> {
         Ok(false)
     }
@@ -66,20 +66,21 @@ pub trait Scenario: Default + 'static {
         trace
     }
 
-    /// Handles the notices of a step like a local caller.
-    fn react(&mut self, _simulator: &mut Simulator<Self::Protocol>, _step: Step<Self::Protocol>) {}
+    /// Handles the notifications of a step like a local caller.
+    fn on_step(&mut self, _simulator: &mut Simulator<Self::Protocol>, _step: Step<Self::Protocol>) {
+    }
 }
 
-/// Runs all scripts in a folder, each with a new system.
-pub fn run_scripts<S: Scenario>(folder: &str) {
-    let mut scripts: Vec<PathBuf> = fs::read_dir(folder)
+/// Runs all scripts in a directory, each with a new system.
+pub fn run_scripts<S: Scenario>(directory: &str) {
+    let mut scripts: Vec<PathBuf> = fs::read_dir(directory)
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .unwrap_or_else(|error| panic!("{folder}: {error}"))
+        .unwrap_or_else(|error| panic!("{directory}: {error}"))
         .into_iter()
         .map(|entry| entry.path())
         .collect();
     scripts.sort();
-    assert!(!scripts.is_empty(), "{folder} has no scripts");
+    assert!(!scripts.is_empty(), "{directory} has no scripts");
     for script in scripts {
         let mut runner = ScriptRunner { scenario: S::default(), simulator: None };
         goldenscript::run(&mut runner, &script)
@@ -100,7 +101,7 @@ impl<S: Scenario> Runner for ScriptRunner<S> {
         let mut arguments = command.consume_args();
         if self.simulator.is_none() {
             let seed = arguments.take_key("seed").map_or(Ok(0), str::parse)?;
-            let mut simulator = Simulator::new(seed, [], S::make);
+            let mut simulator = Simulator::new(seed, [], S::create);
             simulator.start_trace();
             self.simulator = Some(simulator);
         }
@@ -109,7 +110,9 @@ impl<S: Scenario> Runner for ScriptRunner<S> {
         let mut until = simulator.now();
         match command.name.as_str() {
             "start" => for_each_node::<S>(&mut arguments, |node| simulator.start(node))?,
-            "run" => until += duration(arguments.next_pos().ok_or("run for how long?")?)?,
+            "run" => {
+                until += duration(arguments.next_pos().ok_or("missing duration: write run 500ms")?)?
+            }
             "request" => {
                 let node = node::<S>(&mut arguments)?;
                 simulator.request(node, self.scenario.request(&mut arguments)?);
@@ -122,8 +125,12 @@ impl<S: Scenario> Runner for ScriptRunner<S> {
             },
             "pause" => for_each_node::<S>(&mut arguments, |node| simulator.pause(node))?,
             "resume" => for_each_node::<S>(&mut arguments, |node| simulator.resume(node))?,
-            "cut" => simulator.cut(node::<S>(&mut arguments)?, node::<S>(&mut arguments)?),
-            "mend" => simulator.mend(node::<S>(&mut arguments)?, node::<S>(&mut arguments)?),
+            "partition_one_way" => {
+                simulator.partition_one_way(node::<S>(&mut arguments)?, node::<S>(&mut arguments)?)
+            }
+            "heal_one_way" => {
+                simulator.heal_one_way(node::<S>(&mut arguments)?, node::<S>(&mut arguments)?)
+            }
             "partition" => {
                 let mut group = Vec::new();
                 for_each_node::<S>(&mut arguments, |node| group.push(node))?;
@@ -141,17 +148,17 @@ impl<S: Scenario> Runner for ScriptRunner<S> {
                 write_line(&mut output, format_args!("{node} {:?}", simulator.records(node)));
             })?,
             name if self.scenario.command(simulator, name, &mut arguments)? => (),
-            name => return Err(format!("no command is called {name}").into()),
+            name => return Err(format!("unknown command {name}").into()),
         }
         arguments.reject_next()?;
-        simulator.run_until(until, |simulator, step| self.scenario.react(simulator, step));
+        simulator.run_until(until, |simulator, step| self.scenario.on_step(simulator, step));
         output.push_str(&self.scenario.format_trace(simulator.take_trace()));
         Ok(output)
     }
 }
 
 fn write_line(output: &mut String, line: std::fmt::Arguments<'_>) {
-    writeln!(output, "{line}").expect("a string takes every line");
+    writeln!(output, "{line}").expect("writing to a string cannot fail");
 }
 
 fn for_each_node<S: Scenario>(
@@ -166,27 +173,27 @@ fn for_each_node<S: Scenario>(
 }
 
 fn node<S: Scenario>(arguments: &mut ArgumentConsumer<'_>) -> Result<NodeId, Box<dyn Error>> {
-    read_node::<S>(arguments.next_pos().ok_or("which node?")?)
+    read_node::<S>(arguments.next_pos().ok_or("missing node: write n1")?)
 }
 
 fn read_node<S: Scenario>(word: &str) -> Result<NodeId, Box<dyn Error>> {
     let number = || word.strip_prefix('n')?.parse().ok().map(NodeId);
-    let node = S::named(word).or_else(number);
-    Ok(node.ok_or_else(|| format!("{word} is no node: write n1"))?)
+    let node = S::find_node(word).or_else(number);
+    Ok(node.ok_or_else(|| format!("{word} is not a node: write n1"))?)
 }
 
 fn profile(arguments: &mut ArgumentConsumer<'_>) -> Result<FaultProfile, Box<dyn Error>> {
-    if arguments.next_pos() != Some("calm") {
-        return Err("a script has the fault profile calm, with changes to it".into());
+    if arguments.next_pos() != Some("reliable") {
+        return Err("write `profile reliable`, followed by the changes to it".into());
     }
-    let mut profile = FaultProfile::calm();
+    let mut profile = FaultProfile::reliable();
     while let Some((key, value)) = arguments.next_key() {
         match key {
             "latency" => profile.latency = duration(value)?..=duration(value)?,
             "loss" => profile.loss = value.parse()?,
-            "repetition" => profile.repetition = value.parse()?,
+            "duplication" => profile.duplication = value.parse()?,
             "hint" => profile.hint = value.parse()?,
-            _ => return Err(format!("a fault profile has no {key}").into()),
+            _ => return Err(format!("unknown profile setting {key}").into()),
         }
     }
     Ok(profile)
@@ -199,5 +206,5 @@ fn duration(word: &str) -> Result<Duration, Box<dyn Error>> {
     if let Some(number) = word.strip_suffix('s') {
         return Ok(Duration::from_secs(number.parse()?));
     }
-    Err(format!("{word} is no duration: write 500ms or 2s").into())
+    Err(format!("{word} is not a duration: write 500ms or 2s").into())
 }

@@ -1,7 +1,8 @@
-//! What the benchmarks of all systems share.
+//! The harness of all benchmarks.
 //!
-//! A benchmark starts real processes on loopback and prints each figure beside that of a peer
-//! measured in the same run: the speed of a machine changes from hour to hour, a ratio hardly does.
+//! A benchmark starts real processes on loopback and prints each result beside that of a *peer*: a
+//! comparable program that is measured in the same run as a baseline. The speed of a machine
+//! changes from hour to hour, but the ratio hardly does.
 
 pub mod figures;
 pub mod load;

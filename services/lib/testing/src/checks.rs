@@ -1,4 +1,4 @@
-//! Plays histories of views to the checks of a system.
+//! Feeds observations to the checks of a system, in virtual time.
 
 use command::checks::{Checker, Checks, Guarantee, Observation};
 use serde_json::Value;
@@ -8,7 +8,7 @@ pub const BEGIN: u64 = 1_764_000_000_000;
 
 /// The checks of one system, and the time.
 #[derive(Debug)]
-pub struct Stage {
+pub struct CheckHarness {
     /// The checks.
     pub checker: Checker,
     /// Milliseconds since 1970.
@@ -17,12 +17,12 @@ pub struct Stage {
 
 /// A node as it is observed.
 #[derive(Clone, Debug)]
-pub struct Actor {
+pub struct ObservedNode {
     /// `system/name`.
     pub key: String,
     /// When its process started, in milliseconds since 1970.
     pub started: Option<u64>,
-    /// Whether it answers.
+    /// Whether it responds.
     pub reachable: bool,
     /// Whether a fault is injected.
     pub faulty: bool,
@@ -30,7 +30,7 @@ pub struct Actor {
     pub view: Option<Value>,
 }
 
-impl Actor {
+impl ObservedNode {
     /// A node that has been running for a minute when the history begins.
     pub fn new(key: &str, view: Value) -> Self {
         let started = Some(BEGIN - 60_000);
@@ -38,14 +38,14 @@ impl Actor {
     }
 }
 
-impl Stage {
-    /// A stage on which nothing has happened yet.
+impl CheckHarness {
+    /// Creates a harness without observations, at the time [`BEGIN`].
     pub fn new(checks: impl Checks + 'static) -> Self {
         Self { checker: Checker::new(Box::new(checks)), at: BEGIN }
     }
 
-    /// Lets milliseconds pass, with a tick every second.
-    pub fn pass(&mut self, mut ms: u64) {
+    /// Advances the time by milliseconds, with one tick per second.
+    pub fn advance(&mut self, mut ms: u64) {
         while ms > 0 {
             let step = ms.min(1_000);
             (self.at, ms) = (self.at + step, ms - step);
@@ -53,13 +53,13 @@ impl Stage {
         }
     }
 
-    /// Shows a node to the checks.
-    pub fn see(&mut self, actor: &Actor) {
-        let name = actor.key.split_once('/').map_or(&*actor.key, |(_, name)| name);
-        let Actor { reachable, started, faulty, .. } = *actor;
-        let (key, view) = (&*actor.key, actor.view.as_ref());
-        let node = Observation { key, name, view, reachable, started, faulty };
-        self.checker.observe(self.at, &node);
+    /// Passes an observation of a node to the checks.
+    pub fn observe(&mut self, node: &ObservedNode) {
+        let name = node.key.split_once('/').map_or(&*node.key, |(_, name)| name);
+        let ObservedNode { reachable, started, faulty, .. } = *node;
+        let (key, view) = (&*node.key, node.view.as_ref());
+        let observation = Observation { key, name, view, reachable, started, faulty };
+        self.checker.observe(self.at, &observation);
     }
 
     /// The guarantee of this id.
@@ -68,25 +68,25 @@ impl Stage {
         all.find(|guarantee| guarantee.id == id).expect("there is such a guarantee")
     }
 
-    /// Asserts that the guarantee was judged and holds.
+    /// Asserts that the guarantee was checked and has passed.
     #[track_caller]
     pub fn assert_passed(&mut self, id: &str) {
         let guarantee = self.guarantee(id);
-        assert_eq!(guarantee.holds, Some(true), "{guarantee:?}");
+        assert_eq!(guarantee.passed, Some(true), "{guarantee:?}");
     }
 
-    /// Asserts that nothing was judged.
+    /// Asserts that nothing was checked.
     #[track_caller]
     pub fn assert_inconclusive(&mut self, id: &str) {
         let guarantee = self.guarantee(id);
-        assert_eq!((guarantee.holds, guarantee.checked), (None, 0), "{guarantee:?}");
+        assert_eq!((guarantee.passed, guarantee.checked), (None, 0), "{guarantee:?}");
     }
 
     /// Asserts that the guarantee is violated, with evidence that contains all of these words.
     #[track_caller]
     pub fn assert_failed(&mut self, id: &str, words: &[&str]) {
         let guarantee = self.guarantee(id);
-        assert_eq!(guarantee.holds, Some(false), "{guarantee:?}");
+        assert_eq!(guarantee.passed, Some(false), "{guarantee:?}");
         let has = |text: &String| words.iter().all(|word| text.contains(word));
         assert!(guarantee.evidence.iter().any(has), "{words:?} not in {:?}", guarantee.evidence);
     }
@@ -94,7 +94,7 @@ impl Stage {
     /// Asserts that no guarantee is violated.
     #[track_caller]
     pub fn assert_none_failed(&mut self) {
-        let broken = self.checker.all().into_iter().filter(|it| it.holds == Some(false));
-        assert_eq!(broken.collect::<Vec<_>>(), []);
+        let failed = self.checker.all().into_iter().filter(|it| it.passed == Some(false));
+        assert_eq!(failed.collect::<Vec<_>>(), []);
     }
 }

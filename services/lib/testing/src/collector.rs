@@ -81,7 +81,7 @@ impl Collector {
 
     /// All spans received so far.
     pub fn spans(&self) -> Vec<ReceivedSpan> {
-        self.spans.0.lock().expect("no holder panics").clone()
+        self.spans.0.lock().expect("not poisoned").clone()
     }
 
     /// All spans of a trace received so far.
@@ -89,17 +89,17 @@ impl Collector {
         self.spans().into_iter().filter(|span| span.trace == trace).collect()
     }
 
-    /// Waits until `enough` returns a value for the spans of a trace.
+    /// Waits until `condition` returns a value for the spans of a trace.
     pub async fn until<T>(
         &self,
         trace: &str,
-        enough: impl Fn(&[ReceivedSpan]) -> Option<T>,
+        condition: impl Fn(&[ReceivedSpan]) -> Option<T>,
     ) -> (T, Vec<ReceivedSpan>) {
         let started = Instant::now();
         loop {
             let spans = self.trace(trace);
-            if let Some(seen) = enough(&spans) {
-                return (seen, spans);
+            if let Some(found) = condition(&spans) {
+                return (found, spans);
             }
             assert!(
                 started.elapsed() < TIMEOUT,
@@ -111,7 +111,11 @@ impl Collector {
 }
 
 /// Returns the children of a span that have this name.
-pub fn under<'a>(spans: &'a [ReceivedSpan], parent: &str, name: &str) -> Vec<&'a ReceivedSpan> {
+pub fn children_named<'a>(
+    spans: &'a [ReceivedSpan],
+    parent: &str,
+    name: &str,
+) -> Vec<&'a ReceivedSpan> {
     spans.iter().filter(|span| span.parent == parent && span.name == name).collect()
 }
 
@@ -163,7 +167,7 @@ impl TraceService for Spans {
             let service = resource.get("service.name").map_or("", |name| name);
             let spans = process.scope_spans.iter().flat_map(|part| &part.spans);
             let spans = spans.map(|span| received(span, service));
-            self.0.lock().expect("no holder panics").extend(spans);
+            self.0.lock().expect("not poisoned").extend(spans);
         }
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }

@@ -22,10 +22,10 @@ pub struct Shell {
 
 /// The output of a command.
 #[derive(Debug, Default)]
-pub struct Answers {
-    /// The text of all answers, without colours, one after another.
+pub struct CommandOutput {
+    /// The text of all responses, without colours, one after another.
     pub text: String,
-    /// Each answer as JSON.
+    /// Each response as JSON.
     pub json: Vec<Value>,
     /// Why the command failed, if it did.
     pub failure: Option<Failure>,
@@ -99,7 +99,7 @@ impl Frontend for Nodes {
     }
 
     fn input(&self) -> io::Result<Vec<u8>> {
-        Ok(std::mem::take(&mut *self.input.lock().expect("no holder panics")))
+        Ok(std::mem::take(&mut *self.input.lock().expect("not poisoned")))
     }
 }
 
@@ -116,52 +116,52 @@ impl Shell {
         Self { commands, nodes: Arc::new(Nodes { endpoints, ..nodes }) }
     }
 
-    /// What the next command that reads input finds there.
-    pub fn type_in(&self, text: &str) {
-        *self.nodes.input.lock().expect("no holder panics") = text.into();
+    /// Sets the standard input of the next command that reads it.
+    pub fn set_input(&self, text: &str) {
+        *self.nodes.input.lock().expect("not poisoned") = text.into();
     }
 
     /// Runs a command line such as `get greeting` to its end.
-    pub async fn run(&self, line: &str) -> Answers {
+    pub async fn run(&self, line: &str) -> CommandOutput {
         self.run_until(line, usize::MAX).await
     }
 
-    /// Runs a command until it has printed this many answers.
-    pub async fn run_until(&self, line: &str, count: usize) -> Answers {
+    /// Runs a command until it has printed this many responses.
+    pub async fn run_until(&self, line: &str, count: usize) -> CommandOutput {
         let definition = self.commands.definition().no_binary_name(true);
         let arguments = definition.try_get_matches_from(line.split_whitespace());
         let arguments = arguments.unwrap_or_else(|error| panic!("{line}: {error}"));
         let mut running = self.commands.start(&arguments, self.nodes.clone()).expect("arguments");
-        let mut answers = Answers::default();
-        while answers.json.len() < count
+        let mut printed = CommandOutput::default();
+        while printed.json.len() < count
             && let Some(output) = running.next().await
         {
             match output {
-                Output::Answer(answer) => {
-                    answers.text += &strip(&answer.text);
-                    if answer.written.is_none() {
-                        answers.text.push('\n');
+                Output::Response(response) => {
+                    printed.text += &strip(&response.text);
+                    if response.stream.is_none() {
+                        printed.text.push('\n');
                     }
-                    answers.json.push(serde_json::from_str(answer.json.get()).expect("JSON"));
+                    printed.json.push(serde_json::from_str(response.json.get()).expect("JSON"));
                 }
                 Output::Progress(_) | Output::Status(_) => (),
-                Output::Failure(failure) => answers.failure = Some(failure),
+                Output::Failure(failure) => printed.failure = Some(failure),
             }
         }
-        answers
+        printed
     }
 
     /// Runs a command that must succeed.
-    pub async fn succeed(&self, line: &str) -> Answers {
-        let answers = self.run(line).await;
-        assert!(answers.failure.is_none(), "{line}: {answers:?}");
-        answers
+    pub async fn succeed(&self, line: &str) -> CommandOutput {
+        let printed = self.run(line).await;
+        assert!(printed.failure.is_none(), "{line}: {printed:?}");
+        printed
     }
 
     /// Runs a command that must fail with this exit code. Returns the reason and the remedy.
     pub async fn fail(&self, line: &str, code: u8) -> String {
-        let answers = self.run(line).await;
-        let failure = answers.failure.unwrap_or_else(|| panic!("{line}: {}", answers.text));
+        let printed = self.run(line).await;
+        let failure = printed.failure.unwrap_or_else(|| panic!("{line}: {}", printed.text));
         assert_eq!(failure.code, code, "{line}: {failure}");
         failure.to_string()
     }

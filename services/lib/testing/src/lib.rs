@@ -1,4 +1,13 @@
-//! What the tests and benchmarks of all systems share.
+//! Support for the tests and benchmarks of all systems.
+//!
+//! - [`mod@bench`]: load, measurements and result tables for benchmarks.
+//! - [`checks`]: feeds observations to the checks of a system.
+//! - [`collector`]: receives traces.
+//! - [`commands`]: runs the commands of a system without a terminal.
+//! - [`peers`]: sends a forged handshake to a node.
+//! - [`process`]: real processes and free ports.
+//! - [`server`]: servers with injected faults, for the tests of clients.
+//! - [`wait`]: polls for a condition.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

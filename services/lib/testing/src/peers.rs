@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chassis::client::channel::Connector;
 use prost::Message as _;
-use proto::ensemble::peers::v1::Introduction;
+use proto::ensemble::peers::v1::Handshake;
 use proto::ensemble::peers::v1::peer_service_client::PeerServiceClient;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
@@ -17,11 +17,11 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// # Panics
 ///
 /// The node cannot be reached, or accepts the link.
-pub async fn rejection(address: &str, introduction: &Introduction) -> String {
+pub async fn rejection(address: &str, handshake: &Handshake) -> String {
     let channel = Connector::new(None).connect(address, DEADLINE).await.expect("a connection");
     let mut request = Request::new(tokio_stream::empty());
-    let introduction = MetadataValue::from_bytes(&introduction.encode_to_vec());
-    request.metadata_mut().insert_bin("ensemble-peer-bin", introduction);
+    let handshake = MetadataValue::from_bytes(&handshake.encode_to_vec());
+    request.metadata_mut().insert_bin("ensemble-peer-bin", handshake);
     let link = PeerServiceClient::new(channel).link(request).await;
     let status = link.map(drop).expect_err("it is rejected");
     status.get_details_error_info().unwrap_or_else(|| panic!("{status}")).reason

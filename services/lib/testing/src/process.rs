@@ -70,20 +70,20 @@ impl Process {
     }
 
     /// Waits until the process has exited.
-    pub async fn ended(&mut self, within: Duration) -> ExitStatus {
+    pub async fn wait_for_exit(&mut self, timeout: Duration) -> ExitStatus {
         let started = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status;
             }
-            assert!(started.elapsed() < within, "the process has not exited:\n{}", self.log());
+            assert!(started.elapsed() < timeout, "the process has not exited:\n{}", self.log());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
     /// Waits until the process has failed, and returns its log.
-    pub async fn refused(mut self, within: Duration) -> String {
-        let status = self.ended(within).await;
+    pub async fn expect_failure(mut self, timeout: Duration) -> String {
+        let status = self.wait_for_exit(timeout).await;
         assert!(!status.success(), "{status}:\n{}", self.log());
         self.log()
     }

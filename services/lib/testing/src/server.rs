@@ -60,13 +60,13 @@ impl Connections {
     fn record(&self, stream: TcpStream) -> TcpStream {
         let stream = stream.into_std().expect("a stream");
         let handle = stream.try_clone().expect("a stream");
-        self.0.lock().expect("no holder panics").push(handle);
+        self.0.lock().expect("not poisoned").push(handle);
         TcpStream::from_std(stream).expect("a stream")
     }
 
     /// Closes all connections, even during a call.
     fn break_all(&self) {
-        for connection in self.0.lock().expect("no holder panics").drain(..) {
+        for connection in self.0.lock().expect("not poisoned").drain(..) {
             // This fails if the client has already closed the connection.
             let _ = connection.shutdown(Shutdown::Both);
         }

@@ -1,4 +1,4 @@
-//! Waits for a process.
+//! Polls for a condition with a deadline.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::process::Process;
 /// Longer than anything takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Tries something again until it succeeds. Panics with the log of the process after a minute.
+/// Retries `attempt` until it succeeds. Panics with the log of the process after a minute.
 pub async fn until<T>(process: &Process, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {

@@ -82,7 +82,7 @@ impl Model for Group {
 
     /// Partitions are enough to expose the bugs. Crashes of a majority would lose texts.
     const CRASH_INTERVAL: Duration = Duration::from_secs(3_600);
-    const REST: Duration = Duration::from_secs(2);
+    const SETTLE_TIME: Duration = Duration::from_secs(2);
 
     fn node(me: NodeId, _: Vec<()>, seed: u64) -> Multicast {
         Multicast::new(Config {
@@ -106,7 +106,7 @@ impl Model for Group {
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
         if let Notification::Confirmed(PostId { author, .. }) = notification {
-            return Some((RequestId(*author), Outcome::Answered(json!("delivered"))));
+            return Some((RequestId(*author), Outcome::Succeeded(json!("delivered"))));
         }
         let Notification::Rejected(PostId { author, .. }) = notification else { return None };
         Some((RequestId(*author), Outcome::Unknown("the group has changed".to_owned())))

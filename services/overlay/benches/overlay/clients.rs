@@ -77,7 +77,7 @@ async fn run(mut client: OverlayNodeClient<Channel>, end: Instant) -> Tally {
         }
         match response {
             Ok(response) if response.get_ref().hops.len() == PROCESSES.len() => {
-                tally.answer(received - sent);
+                tally.record(received - sent);
             }
             Ok(_) => tally.partial += 1,
             Err(status) => match retry_delay(&status) {

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use chassis::client::channel::Connector;
 use proto::compat;
 use proto::compat::overlay_node_client::OverlayNodeClient;
-use testing::bench::peer::Peer;
+use testing::bench::peer::PeerServer;
 use testing::bench::process::{Process, free_addresses};
 
 use super::PAYLOAD;
@@ -53,7 +53,7 @@ pub(super) fn start_ours(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::R
 pub(super) fn start_relay(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::Result<Process> {
     let (id, _, next) = PROCESSES[index];
     let next = next.iter().map(|&next| addresses[next]).collect();
-    Peer::Relay { name: id.into(), address: addresses[index], next, routed: false }.start()
+    PeerServer::Relay { name: id.into(), address: addresses[index], next, routed: false }.start()
 }
 
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use testing::bench::figures::{Figure, Goal, Section};
-use testing::bench::peer::Peer;
+use testing::bench::peer::PeerServer;
 use testing::bench::process::{Process, free_addresses};
 use testing::bench::spread::Spread;
 use testing::bench::usage;
@@ -30,7 +30,7 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     section.note(format!("the leader starts in {}, the peer in {}", range(ours), range(peer)));
     let cluster = Cluster::start(start_ours).await?;
     let [address] = free_addresses();
-    let mut peer = Peer::Health { address }.start()?;
+    let mut peer = PeerServer::Health { address }.start()?;
     peer.serving(address, Duration::ZERO).await?;
     tokio::time::sleep(WARM_UP).await;
     let used = usage::cpu_percent(&cluster.processes, schedule.idle).await?;
@@ -50,7 +50,7 @@ async fn starts(schedule: Schedule) -> anyhow::Result<[Vec<f64>; 2]> {
         let addresses: [SocketAddr; 6] = free_addresses();
         let address = addresses[0];
         ours.push(start_time(start_ours(0, &addresses)?, address).await?);
-        peer.push(start_time(Peer::Health { address }.start()?, address).await?);
+        peer.push(start_time(PeerServer::Health { address }.start()?, address).await?);
     }
     Ok([ours, peer])
 }

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use testing::bench::{self, Options, peer::Peer};
+use testing::bench::{self, Options, peer::PeerServer};
 
 /// The payload of every request: 64 bytes.
 const PAYLOAD: &str = "sixty-four bytes of text that pass six processes and come back: ";
@@ -26,7 +26,7 @@ struct Cli {
     #[command(flatten)]
     options: Options<Part>,
     #[command(subcommand)]
-    peer: Option<Peer>,
+    peer: Option<PeerServer>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -23,7 +23,7 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     }
     let title = "overload: 600 in flight, which wait when they are rejected";
     let mut section = Section::new(title, "ours with 64 in flight");
-    let responses = ours.rounds.beside(&best.rounds, "complete responses");
+    let responses = ours.rounds.compare_with(&best.rounds, "complete responses");
     section.add(responses.goal(Goal::RatioAtLeast(0.9)));
     add_latencies(&mut section, &ours, &best);
     let sum = ours.rounds.sum();

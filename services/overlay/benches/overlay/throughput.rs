@@ -40,7 +40,7 @@ fn section(in_flight: usize, sides: &[Clients; 2]) -> Section {
     let title = format!("through A to all six and back, {in_flight} in flight, 64 bytes");
     let mut section = Section::new(title, "a bare tonic relay of unary calls");
     let [ours, peer] = sides;
-    let requests = ours.rounds.beside(&peer.rounds, "requests");
+    let requests = ours.rounds.compare_with(&peer.rounds, "requests");
     let is_goal = in_flight == GOAL_IN_FLIGHT;
     section.add(if is_goal { requests.goal(Goal::RatioAtLeast(1.0)) } else { requests });
     add_latencies(&mut section, ours, peer);

@@ -43,7 +43,7 @@ impl Lint {
             true => format!("{count} processes, no problem"),
             false => problems.join("\n"),
         };
-        session.answer(text, json!({ "processes": count, "problems": problems })).await;
+        session.respond(text, json!({ "processes": count, "problems": problems })).await;
         if problems.is_empty() { Ok(()) } else { Err(Failure::silent(1)) }
     }
 }
@@ -52,7 +52,7 @@ impl Graph {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let svg = graph(&Config::read(self.file.as_deref())?);
         let Some(path) = &self.out else {
-            session.answer(svg.trim_end(), json!({ "svg": svg })).await;
+            session.respond(svg.trim_end(), json!({ "svg": svg })).await;
             return Ok(());
         };
         let file = if self.force { fs::File::create(path) } else { fs::File::create_new(path) };

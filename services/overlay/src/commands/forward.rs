@@ -85,7 +85,7 @@ impl Forward {
         let mark = if response.complete { "" } else { "incomplete: " };
         let mut json = json!(response);
         json["team"] = json!(self.team);
-        session.answer(format!("{mark}{}", response.result), json).await;
+        session.respond(format!("{mark}{}", response.result), json).await;
         for line in details(&response) {
             session.progress(line).await;
         }

@@ -44,7 +44,7 @@ impl Status {
         }
         loop {
             let states = states(session, &nodes).await;
-            session.answer(table(&states), states.iter().map(json).collect::<Value>()).await;
+            session.respond(table(&states), states.iter().map(json).collect::<Value>()).await;
             match self.watch {
                 Some(seconds) => tokio::time::sleep(Duration::from_secs_f64(seconds)).await,
                 None if states.iter().all(|(_, metrics)| metrics.is_ok()) => return Ok(()),

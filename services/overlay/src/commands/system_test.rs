@@ -50,7 +50,7 @@ impl Test {
         }
         let (steps, failed) = (results.len(), results.iter().filter(|passed| !**passed).count());
         let text = format!("{steps} steps, {failed} failed, {:.1?}", started.elapsed());
-        session.answer(text, json!({ "steps": steps, "failed": failed })).await;
+        session.respond(text, json!({ "steps": steps, "failed": failed })).await;
         if failed == 0 { Ok(()) } else { Err(Failure::silent(1)) }
     }
 }
@@ -66,7 +66,7 @@ async fn step(session: &Session, name: &str, work: impl Future<Output = Result<S
     };
     let detail = result.unwrap_or_else(|error| format!("{error:#}"));
     let json = json!({ "step": name, "passed": passed, "detail": detail });
-    session.answer(format!("{mark} {name}: {detail} ({took:.1?})"), json).await;
+    session.respond(format!("{mark} {name}: {detail} ({took:.1?})"), json).await;
     passed
 }
 

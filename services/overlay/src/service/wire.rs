@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use overlay_protocol::{
     Detour, Message, Missing, Operation, Part, Range, Reason, Report, Team, Topology, Visit,
     WordCount,
@@ -23,7 +23,7 @@ pub(crate) fn operation(number: i32) -> Parsed<Operation> {
         Ok(pb::Operation::Unspecified | pb::Operation::Process) => Ok(Operation::Process),
         Ok(pb::Operation::WordCount) => Ok(Operation::WordCount),
         Ok(pb::Operation::Digest) => Ok(Operation::Digest),
-        Err(_) => Err(wrong(
+        Err(_) => Err(field_error(
             "operation",
             format!("{number} is unknown; use PROCESS, WORD_COUNT or DIGEST"),
         )),
@@ -36,7 +36,9 @@ pub(crate) fn team(number: i32) -> Parsed<Option<Team>> {
         Ok(pb::Team::Unspecified) => Ok(None),
         Ok(pb::Team::Green) => Ok(Some(Team::Green)),
         Ok(pb::Team::Pink) => Ok(Some(Team::Pink)),
-        Err(_) => Err(wrong("team", format!("{number} is unknown; use GREEN, PINK or neither"))),
+        Err(_) => {
+            Err(field_error("team", format!("{number} is unknown; use GREEN, PINK or neither")))
+        }
     }
 }
 
@@ -45,11 +47,12 @@ pub(crate) fn hops(names: &[String], topology: &Topology) -> Parsed<Vec<NodeId>>
     let max = topology.processes.len();
     if names.len() > max {
         let reason = format!("{} of them, but there are only {max} processes", names.len());
-        return Err(wrong("hops", reason));
+        return Err(field_error("hops", reason));
     }
     let known = |(index, name): (usize, &String)| {
         let short: String = name.chars().take(40).collect();
-        let unknown = || wrong(&format!("hops[{index}]"), format!("there is no process {short}"));
+        let unknown =
+            || field_error(&format!("hops[{index}]"), format!("there is no process {short}"));
         topology.named(name).ok_or_else(unknown)
     };
     names.iter().enumerate().map(known).collect()
@@ -177,10 +180,10 @@ mod tests {
     #[test]
     fn invalid_fields_are_named() {
         let topology = Topology::two_hosts();
-        assert_eq!(hops(&vec!["A".into(); 10_000], &topology).unwrap_err().0, "hops");
-        assert_eq!(hops(&["A".into(), "Q".into()], &topology).unwrap_err().0, "hops[1]");
-        assert_eq!(operation(99).unwrap_err().0, "operation");
-        assert_eq!(team(99).unwrap_err().0, "team");
+        assert_eq!(hops(&vec!["A".into(); 10_000], &topology).unwrap_err().field, "hops");
+        assert_eq!(hops(&["A".into(), "Q".into()], &topology).unwrap_err().field, "hops[1]");
+        assert_eq!(operation(99).unwrap_err().field, "operation");
+        assert_eq!(team(99).unwrap_err().field, "team");
     }
 
     #[test]

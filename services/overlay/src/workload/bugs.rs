@@ -130,7 +130,7 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
                     "result": report.text, "complete": report.missing.is_empty(),
                     "visits": visits, "missing": missing, "detours": detours,
                 });
-                Some((*request_id, Outcome::Answered(response)))
+                Some((*request_id, Outcome::Succeeded(response)))
             }
             Notification::Rejected(request_id, _) => {
                 Some((*request_id, Outcome::Failed("too many requests".to_owned())))

@@ -8,7 +8,7 @@ use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::compat::{Request, Response};
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
-use proto::ensemble::peers::v1::Introduction;
+use proto::ensemble::peers::v1::Handshake;
 use tonic::Code;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
@@ -23,7 +23,7 @@ async fn invalid_settings_are_named_with_a_remedy() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let here = taken.local_addr().unwrap().to_string();
     let moved = [("OVERLAY_ADDRESSES", format!("A={here}"))];
-    let in_use = start('A', &moved).refused(TIMEOUT).await;
+    let in_use = start('A', &moved).expect_failure(TIMEOUT).await;
     assert!(
         in_use.contains(&here) && in_use.contains("another process uses this port"),
         "{in_use}"
@@ -43,7 +43,7 @@ async fn invalid_settings_are_named_with_a_remedy() {
     ] {
         let mut all = vec![("OVERLAY_ADDRESSES", "A=127.0.0.1:1,C=127.0.0.1:2")];
         all.extend(variables);
-        let log = start(id, &all).refused(TIMEOUT).await;
+        let log = start(id, &all).expect_failure(TIMEOUT).await;
         assert!(log.contains(expected), "{variables:?}: {log}");
     }
 }
@@ -88,14 +88,14 @@ async fn invalid_requests_name_the_field() {
 #[tokio::test]
 async fn links_are_accepted_only_from_neighbours() {
     let cluster = Cluster::start(&[]).await;
-    let introduction = Introduction {
+    let introduction = Handshake {
         system: "overlay".into(),
         version: 1,
         cluster: "A,B,C,D,E,F".into(),
         node: 6,
         name: "F".into(),
         to: 1,
-        ..Introduction::default()
+        ..Handshake::default()
     };
     assert_eq!(rejection(cluster.address('A'), &introduction).await, "NOT_A_NEIGHBOUR");
 }
@@ -161,5 +161,5 @@ async fn incomplete_request_times_out() {
     let response = tokio::time::timeout(TIMEOUT, calling).await.expect("the server times out");
     assert_eq!(response.unwrap_err().code(), Code::DeadlineExceeded);
     cluster.process('A').signal(rustix::process::Signal::TERM);
-    assert!(cluster.process('A').ended(TIMEOUT).await.success());
+    assert!(cluster.process('A').wait_for_exit(TIMEOUT).await.success());
 }

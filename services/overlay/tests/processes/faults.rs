@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use overlay::client::{Error, Response};
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 use proto::ensemble::faults::v1::{
-    CrashRequest, CutRequest, DelayRequest, DropRequest, HealRequest, SuspendRequest,
+    CrashRequest, DelayRequest, DropRequest, HealRequest, PartitionRequest, SuspendRequest,
 };
 use proto::ensemble::observe::v1::WatchRequest;
 use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
-use proto::ensemble::observe::v1::watch_response::Seen;
+use proto::ensemble::observe::v1::watch_response::Payload;
 
 use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process, process_many};
 use testing::wait::until;
@@ -27,20 +27,20 @@ async fn partition_is_reported_and_heals() {
     let mut seen = watcher.watch(WatchRequest::default()).await.unwrap().into_inner();
     let first = seen.message().await.unwrap().unwrap();
     assert_eq!((first.role.as_str(), first.node.as_str()), ("overlay-leader", "A"));
-    let Some(Seen::View(view)) = first.seen else { panic!("the view comes first") };
+    let Some(Payload::View(view)) = first.payload else { panic!("the view comes first") };
     assert!(view.contains("\"role\":\"leader\""), "{view}");
 
     let mut faults = FaultServiceClient::new(cluster.channel('E').await);
-    let unknown = CutRequest { peers: vec!["Z".into()], direction: 0 };
-    assert_eq!(faults.cut(unknown).await.unwrap_err().code(), tonic::Code::InvalidArgument);
+    let unknown = PartitionRequest { peers: vec!["Z".into()], direction: 0 };
+    assert_eq!(faults.partition(unknown).await.unwrap_err().code(), tonic::Code::InvalidArgument);
     // Blocks one direction: E receives nothing from A.
-    let partition = CutRequest { peers: vec!["A".into()], direction: 1 };
-    faults.cut(partition).await.unwrap();
+    let partition = PartitionRequest { peers: vec!["A".into()], direction: 1 };
+    faults.partition(partition).await.unwrap();
     cluster.until(|response| response.detours.iter().any(|detour| detour.through == "B")).await;
     let event = async {
         loop {
-            match seen.message().await.unwrap().unwrap().seen {
-                Some(Seen::Event(event)) if event == "lost the connection to E" => return,
+            match seen.message().await.unwrap().unwrap().payload {
+                Some(Payload::Event(event)) if event == "lost the connection to E" => return,
                 _ => (),
             }
         }
@@ -121,7 +121,7 @@ async fn delay_drop_and_crash_take_effect() {
 
     // The crash also breaks this connection.
     faults.crash(CrashRequest {}).await.unwrap_err();
-    assert_eq!(cluster.process('C').ended(TIMEOUT).await.code(), Some(137));
+    assert_eq!(cluster.process('C').wait_for_exit(TIMEOUT).await.code(), Some(137));
     cluster.run('C');
     cluster.wait_until_complete().await;
 }

@@ -29,7 +29,7 @@ async fn open_connections_do_not_prevent_the_shutdown() {
     // The health status changes before the connection is closed.
     let status = statuses.message().await.unwrap().unwrap().status();
     assert_eq!(status, ServingStatus::NotServing);
-    let ended = cluster.process('A').ended(TIMEOUT).await;
+    let ended = cluster.process('A').wait_for_exit(TIMEOUT).await;
     assert!(ended.success(), "{ended}: {}", cluster.process('A').log());
 }
 
@@ -54,7 +54,7 @@ async fn assert_finishes_open_request(id: char) {
     cluster.process('F').signal(Signal::CONT);
     let response = pending.await.unwrap().expect("a response");
     assert!(response.complete, "{response:?}");
-    assert!(cluster.process(id).ended(TIMEOUT).await.success());
+    assert!(cluster.process(id).wait_for_exit(TIMEOUT).await.success());
 }
 
 #[tokio::test]
@@ -66,12 +66,12 @@ async fn second_signal_exits_immediately() {
     cluster.process('A').signal(Signal::TERM);
     while statuses.message().await.unwrap().unwrap().status() != ServingStatus::NotServing {}
     cluster.process('A').signal(Signal::TERM);
-    assert_eq!(cluster.process('A').ended(TIMEOUT).await.code(), Some(130));
+    assert_eq!(cluster.process('A').wait_for_exit(TIMEOUT).await.code(), Some(130));
 }
 
 #[tokio::test]
 async fn process_exits_with_its_parent() {
     let mut cluster = Cluster::start(&[]).await;
     drop(cluster.process('D').child.stdin.take());
-    assert!(cluster.process('D').ended(TIMEOUT).await.success());
+    assert!(cluster.process('D').wait_for_exit(TIMEOUT).await.success());
 }

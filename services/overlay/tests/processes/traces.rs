@@ -11,7 +11,7 @@ use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process, start};
-use testing::collector::{Collector, under};
+use testing::collector::{Collector, children_named};
 use testing::process::{Process, free_address};
 use testing::wait::until;
 
@@ -21,7 +21,7 @@ const FORWARD: &str = "ensemble.overlay.v1.OverlayService/Forward";
 /// The span of a client, with its trace id and span id.
 fn caller(number: u8) -> (Span, String, String) {
     let bytes = [&[number; 16][..], &[number; 8], &[1]].concat();
-    let span = Span::carried(decode_trace(&bytes).expect("a trace"));
+    let span = Span::from_trace(decode_trace(&bytes).expect("a trace"));
     (span, format!("{number:02x}").repeat(16), format!("{number:02x}").repeat(8))
 }
 
@@ -35,7 +35,7 @@ async fn request_creates_one_trace_of_all_processes() {
     let response = span.scope(process(&client, b"hello", TIMEOUT)).await.unwrap();
     assert!(response.complete, "{response:?}");
     let (_, spans) = collector.until(&trace, |spans| (spans.len() >= 6).then_some(())).await;
-    let [root_span] = under(&spans, &root, FORWARD)[..] else { panic!("{spans:#?}") };
+    let [root_span] = children_named(&spans, &root, FORWARD)[..] else { panic!("{spans:#?}") };
     assert_eq!((root_span.node(), &*root_span.service), ("A", "overlay-leader"));
     assert_eq!((root_span.kind, &root_span.error), (SpanKind::Server, &None));
     assert_eq!(root_span.attributes["rpc.response.status_code"], "OK");
@@ -62,7 +62,7 @@ async fn failed_call_records_its_error_and_health_checks_create_no_spans() {
     let status = span.scope(client.forward(wrong)).await.expect_err("no such operation");
     let enough = |spans: &[_]| (!spans.is_empty()).then_some(());
     let (_, spans) = collector.until(&trace, enough).await;
-    let [failed] = under(&spans, &root, FORWARD)[..] else { panic!("{spans:#?}") };
+    let [failed] = children_named(&spans, &root, FORWARD)[..] else { panic!("{spans:#?}") };
     assert_eq!(failed.error.as_deref(), Some(status.message()));
     assert_eq!(failed.attributes["rpc.response.status_code"], "INVALID_ARGUMENT");
     // A request without a trace starts one. The cluster sent such requests at the start.
@@ -106,5 +106,5 @@ async fn missing_collector_is_logged_once() {
     assert_eq!(log.matches("cannot export traces").count(), 1, "{log}");
     assert_eq!(log.matches("cannot export metrics").count(), 1, "{log}");
     worker.signal(Signal::TERM);
-    assert!(worker.ended(TIMEOUT).await.success());
+    assert!(worker.wait_for_exit(TIMEOUT).await.success());
 }

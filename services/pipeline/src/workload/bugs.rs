@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use fault_test::{Call, InjectedBug, Outcome, Run, cut, simulate_service};
+use fault_test::{InjectedBug, Operation, Outcome, Run, simulate_service, truncate_randomly};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ pub(super) static BUGS: &[InjectedBug] = &[
             simulate_service(seed, request, |random, inputs| {
                 let serve = |input: &Value| {
                     let number = number(input)?.to_string();
-                    Some(square(cut(random, &number)).ok()?.into())
+                    Some(square(truncate_randomly(random, &number)).ok()?.into())
                 };
                 inputs.iter().map(serve).collect()
             })
@@ -69,7 +69,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Run {
     for step in 1..=STEPS {
         let (now, at) = (start + STEP * step as u32, STEP * step as u32);
         if random.random_bool(0.02) {
-            run.story.push((at, "the registry restarts".to_owned()));
+            run.events.push((at, "the registry restarts".to_owned()));
             if bug == Some(Bug::ForgetOnRestart) {
                 state = RegistryState::default();
             }
@@ -79,12 +79,12 @@ fn run(seed: u64, bug: Option<Bug>) -> Run {
                 continue;
             }
             if random.random_bool(0.05) {
-                run.story.push((at, format!("{} is paused", master.id)));
+                run.events.push((at, format!("{} is paused", master.id)));
                 master.paused_until = step + random.random_range(1..8);
                 continue;
             }
             // A master that resumes reports before it sends its next heartbeat.
-            run.history.calls.extend(report(master, &mut state, bug, at));
+            run.history.operations.extend(report(master, &mut state, bug, at));
             send_heartbeat(master, &mut state, now);
         }
         state.members.detect_failures(now);
@@ -96,7 +96,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Run {
             } else {
                 ", because the previous one sent no heartbeats"
             };
-            run.story.push((at, format!("{id} is the active master of epoch {epoch}{reason}")));
+            run.events.push((at, format!("{id} is the active master of epoch {epoch}{reason}")));
         }
     }
     run
@@ -121,7 +121,7 @@ fn report(
     state: &mut RegistryState,
     bug: Option<Bug>,
     at: Duration,
-) -> Option<Call> {
+) -> Option<Operation> {
     if master.epoch == 0 {
         return None;
     }
@@ -147,8 +147,8 @@ fn report(
     }
     master.last = index;
     let (began_us, ended_us) = (at.as_micros() as u64, at.as_micros() as u64);
-    let (input, outcome) = (json!({}), Outcome::Answered(json!(result)));
-    Some(Call { client: 0, operation: "result", input, began_us, ended_us, outcome })
+    let (input, outcome) = (json!({}), Outcome::Succeeded(json!(result)));
+    Some(Operation { client: 0, name: "result", input, began_us, ended_us, outcome })
 }
 
 #[cfg(test)]

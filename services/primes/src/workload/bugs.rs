@@ -1,6 +1,6 @@
 //! The bugs that `ensemble test primes --bug NAME` injects, to show that the checker finds them.
 
-use fault_test::{InjectedBug, cut, respond_to_each, swap_responses};
+use fault_test::{InjectedBug, respond_to_each, swap_responses, truncate_randomly};
 use num_bigint::BigUint;
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ pub(super) static BUGS: &[InjectedBug] = &[
         about: "The server responds before the whole line has arrived",
         run: |seed| {
             respond_to_each(seed, random_request, |random, input| {
-                expected_response(cut(random, line(input)))
+                expected_response(truncate_randomly(random, line(input)))
             })
         },
     },

@@ -77,7 +77,7 @@ async fn send(
             break;
         }
         match outcome {
-            Ok(()) => tally.answer(received - sent),
+            Ok(()) => tally.record(received - sent),
             Err(status) => tally.fail(status).await,
         }
     }

@@ -33,7 +33,7 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
     for (settings, peer) in [("at 50/300 ms", &spreads[1]), ("by default", &spreads[2])] {
         let what = format!("median of {}, the peer {settings}", schedule.kills);
         let figure = Figure::new(what, "ms", spreads[0].median).against(peer.median);
-        section.add(figure.goal(GOAL).aim(AIM));
+        section.add(figure.goal(GOAL).stretch_goal(AIM));
     }
     for (kind, Spread { min, max, .. }) in KINDS.into_iter().zip(spreads) {
         section.note(format!("{}: {min:.0} to {max:.0} ms", kind.name()));

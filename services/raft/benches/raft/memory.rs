@@ -23,7 +23,7 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
         let (ours, peer) = (ours[index], peer[index]);
         let figure = Figure::new(format!("{when}: resident"), "MiB", ours.resident);
         let figure = figure.against(peer.resident);
-        section.add(figure.goal(Goal::AtMost(goal)).aim(Goal::AtMost(aim)));
+        section.add(figure.goal(Goal::AtMost(goal)).stretch_goal(Goal::AtMost(aim)));
         let figure = Figure::new(format!("{when}: PSS"), "MiB", ours.proportional);
         section.add(figure.against(peer.proportional));
     }

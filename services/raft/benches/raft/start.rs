@@ -25,6 +25,6 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
         median
     });
     let figure = Figure::new(format!("median of {}", schedule.starts), "ms", ours).against(peer);
-    section.add(figure.goal(GOAL).aim(AIM));
+    section.add(figure.goal(GOAL).stretch_goal(AIM));
     Ok(vec![section])
 }

@@ -87,9 +87,11 @@ fn section(title: String, sides: &[Side], (goal, aim): (f64, f64)) -> Section {
     };
     for (target, name) in [(Target::All, "to all"), (Target::Leader, "to the leader")] {
         let pair = [rounds(Kind::Ours, target), rounds(Kind::Etcd, target)];
-        let figure = pair[0].beside(pair[1], &format!("{name}: rate"));
+        let figure = pair[0].compare_with(pair[1], &format!("{name}: rate"));
         section.add(match target {
-            Target::All => figure.goal(Goal::RatioAtLeast(goal)).aim(Goal::RatioAtLeast(aim)),
+            Target::All => {
+                figure.goal(Goal::RatioAtLeast(goal)).stretch_goal(Goal::RatioAtLeast(aim))
+            }
             Target::Leader => figure,
         });
         let quantiles = PERCENTILES.map(|(_, share)| share);
@@ -109,7 +111,7 @@ fn section(title: String, sides: &[Side], (goal, aim): (f64, f64)) -> Section {
     let peer = rounds(Kind::Etcd, Target::Leader).rate();
     let best = all.max(leader);
     let figure = Figure::new("our better rate over that of its leader", "per second", best);
-    section.add(figure.against(peer).aim(BEST_AIM));
+    section.add(figure.against(peer).stretch_goal(BEST_AIM));
     for Side { kind, target, rounds, .. } in sides {
         let note = rounds.note("limited by the disk and the network's round trips");
         section.note(format!("{} to {target:?}: {note}", kind.name()));

@@ -5,7 +5,7 @@ mod votes;
 use serde_json::{Value, json};
 
 use super::terms::{TERMS_LIMIT, Terms};
-use testing::checks::{Actor, BEGIN, Stage};
+use testing::checks::{BEGIN, CheckHarness, ObservedNode};
 
 use super::RaftChecks;
 
@@ -22,33 +22,33 @@ fn view(id: u64, role: &str, term: u64, leader: Option<u64>, indexes: [u64; 2]) 
         "members": [member(1), member(2), member(3)], "change_pending": false, "ignored": 0})
 }
 
-fn follower(id: u64, term: u64, leader: u64, indexes: [u64; 2]) -> Actor {
-    Actor::new(&format!("raft/{id}"), view(id, "follower", term, Some(leader), indexes))
+fn follower(id: u64, term: u64, leader: u64, indexes: [u64; 2]) -> ObservedNode {
+    ObservedNode::new(&format!("raft/{id}"), view(id, "follower", term, Some(leader), indexes))
 }
 
-fn leader(id: u64, term: u64, indexes: [u64; 2]) -> Actor {
-    Actor::new(&format!("raft/{id}"), view(id, "leader", term, Some(id), indexes))
+fn leader(id: u64, term: u64, indexes: [u64; 2]) -> ObservedNode {
+    ObservedNode::new(&format!("raft/{id}"), view(id, "leader", term, Some(id), indexes))
 }
 
-fn with(mut actor: Actor, name: &str, value: Value) -> Actor {
+fn with(mut actor: ObservedNode, name: &str, value: Value) -> ObservedNode {
     actor.view.as_mut().expect("it has one")[name] = value;
     actor
 }
 
-fn with_match_index(actor: Actor, on: u64, matched: u64) -> Actor {
+fn with_match_index(actor: ObservedNode, on: u64, matched: u64) -> ObservedNode {
     let mut members = actor.view.as_ref().expect("it has one")["members"].clone();
     members[on as usize - 1]["matched"] = matched.into();
     with(actor, "members", members)
 }
 
 /// The same actor in a new process.
-fn restarted(mut actor: Actor, stage: &Stage) -> Actor {
+fn restarted(mut actor: ObservedNode, stage: &CheckHarness) -> ObservedNode {
     actor.started = Some(stage.at - 500);
     actor
 }
 
 /// Plays three elections with entries in between. Views are 0 to 900 ms old.
-fn play(stage: &mut Stage) {
+fn play(stage: &mut CheckHarness) {
     let mut last = 10;
     for term in 1..=3 {
         let leader_id = 1 + term % 3;
@@ -62,101 +62,102 @@ fn play(stage: &mut Stage) {
                     true => with_match_index(leader(id, term, indexes), 1 + id % 3, counted),
                     false => follower(id, term, leader_id, indexes),
                 };
-                stage.see(&actor);
-                stage.pass(300);
+                stage.observe(&actor);
+                stage.advance(300);
             }
         }
         let next = 1 + (term + 1) % 3;
         let old = 3 * (next - 1);
         let candidate = view(next, "candidate", term + 1, None, [last - old - 3, last - old]);
-        let candidate = with(Actor::new(&format!("raft/{next}"), candidate), "vote", next.into());
-        stage.see(&candidate);
+        let candidate =
+            with(ObservedNode::new(&format!("raft/{next}"), candidate), "vote", next.into());
+        stage.observe(&candidate);
     }
 }
 
 #[test]
 fn elections_violate_no_guarantee() {
-    let mut stage = Stage::new(RaftChecks::default());
+    let mut stage = CheckHarness::new(RaftChecks::default());
     play(&mut stage);
     for guarantee in stage.checker.all().into_iter().filter(|it| it.system == "raft") {
-        assert_eq!(guarantee.holds, Some(true), "{guarantee:?}");
+        assert_eq!(guarantee.passed, Some(true), "{guarantee:?}");
         assert!(guarantee.checked > 20, "{guarantee:?}");
     }
 }
 
 #[test]
 fn two_leaders_in_a_term_are_reported() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&leader(2, 5, [1, 1]));
-    stage.pass(30_000);
-    stage.see(&leader(3, 6, [1, 2]));
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&leader(2, 5, [1, 1]));
+    stage.advance(30_000);
+    stage.observe(&leader(3, 6, [1, 2]));
     stage.assert_passed("raft/election-safety");
-    stage.see(&leader(3, 5, [1, 1]));
+    stage.observe(&leader(3, 5, [1, 1]));
     stage.assert_failed("raft/election-safety", &["term 5", "node 2 led at", "node 3 led at"]);
 }
 
 #[test]
 fn leader_named_only_by_a_follower_counts() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&follower(1, 5, 2, [1, 1]));
-    stage.see(&follower(3, 5, 1, [1, 1]));
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&follower(1, 5, 2, [1, 1]));
+    stage.observe(&follower(3, 5, 1, [1, 1]));
     stage.assert_failed("raft/election-safety", &["reported by raft/1", "reported by raft/3"]);
 }
 
 #[test]
 fn deposed_leader_of_an_older_term_is_no_violation() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&leader(2, 5, [1, 4]));
-    stage.see(&leader(3, 6, [1, 2]));
-    stage.see(&leader(2, 5, [1, 5]));
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&leader(2, 5, [1, 4]));
+    stage.observe(&leader(3, 6, [1, 2]));
+    stage.observe(&leader(2, 5, [1, 5]));
     stage.assert_none_failed();
 }
 
 #[test]
 fn recreated_cluster_may_reuse_terms() {
-    let mut stage = Stage::new(RaftChecks::default());
+    let mut stage = CheckHarness::new(RaftChecks::default());
     for term in [1, 2] {
-        stage.see(&leader(2, term, [7, 9]));
-        stage.see(&follower(1, term, 2, [7, 9]));
-        stage.see(&follower(3, term, 2, [7, 9]));
-        stage.pass(5_000);
+        stage.observe(&leader(2, term, [7, 9]));
+        stage.observe(&follower(1, term, 2, [7, 9]));
+        stage.observe(&follower(3, term, 2, [7, 9]));
+        stage.advance(5_000);
     }
     // The cluster is stopped and starts again with empty disks.
     for (index, commit) in [1, 2, 3].into_iter().zip(1..) {
         let actor = restarted(leader(3, index, [0, commit]), &stage);
-        stage.see(&actor);
+        stage.observe(&actor);
         for id in [1, 2] {
             let actor = restarted(follower(id, index, 3, [0, commit]), &stage);
-            stage.see(&Actor { started: Some(BEGIN + 12_000), ..actor });
+            stage.observe(&ObservedNode { started: Some(BEGIN + 12_000), ..actor });
         }
-        stage.pass(4_000);
+        stage.advance(4_000);
     }
     stage.assert_none_failed();
 }
 
 #[test]
 fn second_leader_after_a_restart_is_reported_with_a_witness() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&leader(2, 5, [1, 1]));
-    stage.see(&follower(1, 5, 2, [1, 1]));
-    stage.pass(10_000);
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&leader(2, 5, [1, 1]));
+    stage.observe(&follower(1, 5, 2, [1, 1]));
+    stage.advance(10_000);
     let second = restarted(leader(3, 5, [0, 1]), &stage);
-    stage.see(&second);
+    stage.observe(&second);
     stage.assert_passed("raft/election-safety");
-    stage.pass(3_000);
-    stage.see(&follower(1, 5, 2, [1, 2]));
+    stage.advance(3_000);
+    stage.observe(&follower(1, 5, 2, [1, 2]));
     stage.assert_failed("raft/election-safety", &["term 5"]);
 }
 
 #[test]
 fn decreasing_indexes_in_one_process_are_reported() {
     for (name, value) in [("term", 4), ("commit", 6), ("applied", 6)] {
-        let mut stage = Stage::new(RaftChecks::default());
-        stage.see(&follower(1, 5, 2, [7, 9]));
-        stage.pass(100);
-        stage.see(&follower(1, 5, 2, [8, 9]));
+        let mut stage = CheckHarness::new(RaftChecks::default());
+        stage.observe(&follower(1, 5, 2, [7, 9]));
+        stage.advance(100);
+        stage.observe(&follower(1, 5, 2, [8, 9]));
         stage.assert_passed("raft/monotonic");
-        stage.see(&with(follower(1, 5, 2, [8, 9]), name, value.into()));
+        stage.observe(&with(follower(1, 5, 2, [8, 9]), name, value.into()));
         let what = if name == "commit" { "committed" } else { name };
         stage.assert_failed("raft/monotonic", &["raft/1", what, &format!("{value} at")]);
     }
@@ -164,44 +165,44 @@ fn decreasing_indexes_in_one_process_are_reported() {
 
 #[test]
 fn restarted_node_may_show_less_while_it_reads_its_log() {
-    let mut stage = Stage::new(RaftChecks::default());
+    let mut stage = CheckHarness::new(RaftChecks::default());
     let before = follower(1, 5, 2, [7, 9]);
-    stage.see(&before);
-    stage.pass(100);
-    stage.see(&with(before.clone(), "ignored", 1.into()));
-    stage.see(&Actor { reachable: false, ..before.clone() });
-    stage.pass(100);
+    stage.observe(&before);
+    stage.advance(100);
+    stage.observe(&with(before.clone(), "ignored", 1.into()));
+    stage.observe(&ObservedNode { reachable: false, ..before.clone() });
+    stage.advance(100);
     // The new process is known before its first view, so the old view is left over.
     let left_over = with(before.clone(), "ignored", 1.into());
-    stage.see(&Actor { started: Some(stage.at), ..left_over });
+    stage.observe(&ObservedNode { started: Some(stage.at), ..left_over });
     let restarted_view = with(view_of(0), "vote", 2.into());
-    stage.see(&Actor { started: Some(stage.at), ..restarted_view });
-    stage.pass(100);
-    stage.see(&Actor { started: Some(stage.at - 100), ..view_of(9) });
+    stage.observe(&ObservedNode { started: Some(stage.at), ..restarted_view });
+    stage.advance(100);
+    stage.observe(&ObservedNode { started: Some(stage.at - 100), ..view_of(9) });
     stage.assert_none_failed();
 
-    fn view_of(commit: u64) -> Actor {
+    fn view_of(commit: u64) -> ObservedNode {
         follower(1, 5, 2, [commit, 9])
     }
 }
 
 #[test]
 fn process_with_uncertain_start_is_not_compared() {
-    let mut stage = Stage::new(RaftChecks::default());
+    let mut stage = CheckHarness::new(RaftChecks::default());
     let young = Some(stage.at - 300);
-    stage.see(&Actor { started: young, ..follower(1, 5, 2, [7, 9]) });
-    stage.pass(600);
-    stage.see(&Actor { started: young, ..follower(1, 5, 2, [0, 9]) });
+    stage.observe(&ObservedNode { started: young, ..follower(1, 5, 2, [7, 9]) });
+    stage.advance(600);
+    stage.observe(&ObservedNode { started: young, ..follower(1, 5, 2, [0, 9]) });
     stage.assert_inconclusive("raft/monotonic");
 }
 
 #[test]
 fn process_without_start_time_is_not_compared() {
-    let mut stage = Stage::new(RaftChecks::default());
+    let mut stage = CheckHarness::new(RaftChecks::default());
     for commit in [7, 0, 5] {
-        stage.see(&Actor { started: None, ..leader(1, 5, [commit, 9]) });
-        stage.see(&Actor { started: None, ..leader(2, 5, [commit, 9]) });
-        stage.pass(9_000);
+        stage.observe(&ObservedNode { started: None, ..leader(1, 5, [commit, 9]) });
+        stage.observe(&ObservedNode { started: None, ..leader(2, 5, [commit, 9]) });
+        stage.advance(9_000);
     }
     stage.assert_none_failed();
     stage.assert_inconclusive("raft/monotonic");
@@ -212,72 +213,72 @@ fn process_without_start_time_is_not_compared() {
 fn inconsistent_indexes_are_reported() {
     let wrong = [("snapshot", 8), ("applied", 8), ("commit", 10), ("first", 9)];
     for (name, value) in wrong {
-        let mut stage = Stage::new(RaftChecks::default());
+        let mut stage = CheckHarness::new(RaftChecks::default());
         let right = with(with(follower(1, 5, 2, [7, 9]), "snapshot", 6.into()), "first", 7.into());
-        stage.see(&right);
+        stage.observe(&right);
         stage.assert_passed("raft/index-order");
-        stage.see(&with(right, name, value.into()));
+        stage.observe(&with(right, name, value.into()));
         stage.assert_failed("raft/index-order", &["raft/1", &value.to_string()]);
     }
 }
 
 #[test]
 fn leader_without_earlier_commits_is_reported() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&leader(2, 5, [40, 50]));
-    stage.pass(100);
-    stage.see(&leader(2, 5, [41, 50]));
-    stage.see(&leader(3, 5, [0, 39]));
-    stage.see(&leader(3, 6, [0, 40]));
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&leader(2, 5, [40, 50]));
+    stage.advance(100);
+    stage.observe(&leader(2, 5, [41, 50]));
+    stage.observe(&leader(3, 5, [0, 39]));
+    stage.observe(&leader(3, 6, [0, 40]));
     stage.assert_passed("raft/leader-completeness");
-    stage.see(&leader(1, 7, [0, 39]));
+    stage.observe(&leader(1, 7, [0, 39]));
     let words = ["raft/1 leads in term 7", "up to 39", "40 was committed in term 5"];
     stage.assert_failed("raft/leader-completeness", &words);
 }
 
 #[test]
 fn commit_in_a_single_view_may_be_lost() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&leader(2, 5, [40, 50]));
-    stage.pass(100);
-    stage.see(&leader(3, 6, [30, 39]));
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&leader(2, 5, [40, 50]));
+    stage.advance(100);
+    stage.observe(&leader(3, 6, [30, 39]));
     stage.assert_none_failed();
 }
 
 #[test]
 fn log_shorter_than_its_leader_expects_is_reported() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&follower(1, 5, 2, [10, 20]));
-    stage.see(&with_match_index(leader(2, 5, [20, 20]), 1, 20));
-    stage.pass(6_000);
-    stage.see(&follower(1, 5, 2, [10, 21]));
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&follower(1, 5, 2, [10, 20]));
+    stage.observe(&with_match_index(leader(2, 5, [20, 20]), 1, 20));
+    stage.advance(6_000);
+    stage.observe(&follower(1, 5, 2, [10, 21]));
     stage.assert_passed("raft/match-index");
-    stage.see(&follower(1, 5, 2, [10, 19]));
+    stage.observe(&follower(1, 5, 2, [10, 19]));
     stage.assert_failed("raft/match-index", &["raft/1", "up to 20", "ended with 19"]);
 }
 
 #[test]
 fn delayed_log_view_is_no_violation() {
-    let mut stage = Stage::new(RaftChecks::default());
+    let mut stage = CheckHarness::new(RaftChecks::default());
     for last in (10..100).step_by(10) {
-        stage.see(&with_match_index(leader(2, 5, [last, last]), 1, last));
-        stage.pass(900);
-        stage.see(&follower(1, 5, 2, [0, last - 10]));
+        stage.observe(&with_match_index(leader(2, 5, [last, last]), 1, last));
+        stage.advance(900);
+        stage.observe(&follower(1, 5, 2, [0, last - 10]));
     }
     stage.assert_passed("raft/match-index");
 }
 
 #[test]
 fn log_may_shrink_under_a_new_leader_or_on_a_new_disk() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&follower(1, 5, 2, [10, 20]));
-    stage.see(&with_match_index(leader(2, 5, [10, 20]), 1, 20));
-    stage.pass(6_000);
-    stage.see(&follower(1, 6, 3, [10, 15]));
-    stage.see(&with_match_index(leader(3, 6, [15, 15]), 1, 15));
-    stage.pass(6_000);
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&follower(1, 5, 2, [10, 20]));
+    stage.observe(&with_match_index(leader(2, 5, [10, 20]), 1, 20));
+    stage.advance(6_000);
+    stage.observe(&follower(1, 6, 3, [10, 15]));
+    stage.observe(&with_match_index(leader(3, 6, [15, 15]), 1, 15));
+    stage.advance(6_000);
     let empty = restarted(follower(1, 6, 3, [0, 0]), &stage);
-    stage.see(&empty);
+    stage.observe(&empty);
     stage.assert_none_failed();
 }
 
@@ -292,18 +293,18 @@ fn old_terms_are_dropped() {
 
 #[test]
 fn view_of_another_server_is_ignored() {
-    let mut stage = Stage::new(RaftChecks::default());
+    let mut stage = CheckHarness::new(RaftChecks::default());
     let mut actor = leader(2, 5, [9, 1]);
     actor.key = "raft/1".into();
-    stage.see(&actor);
+    stage.observe(&actor);
     stage.assert_inconclusive("raft/index-order");
 }
 
 #[test]
 fn large_numbers_may_be_strings() {
-    let mut stage = Stage::new(RaftChecks::default());
+    let mut stage = CheckHarness::new(RaftChecks::default());
     let large = (1_u64 << 60).to_string();
     let actor = with(follower(1, 5, 2, [7, 9]), "last", large.into());
-    stage.see(&actor);
+    stage.observe(&actor);
     stage.assert_passed("raft/index-order");
 }

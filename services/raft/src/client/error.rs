@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use chassis::client::channel::{self, Loss, is_address, loss};
+use chassis::client::channel::{self, TransportError, is_address, transport_error};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -129,9 +129,9 @@ impl Failure {
 }
 
 pub(crate) fn classify(status: &Status) -> Failure {
-    match loss(status) {
-        Some(Loss::Unsent) => return Failure::NotConnected,
-        Some(Loss::Broken | Loss::Late) => return Failure::Broken,
+    match transport_error(status) {
+        Some(TransportError::NotSent) => return Failure::NotConnected,
+        Some(TransportError::Broken | TransportError::TimedOut) => return Failure::Broken,
         None => (),
     }
     let info = status.get_details_error_info();

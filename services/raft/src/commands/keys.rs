@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
-use command::bytes::{put, shortened, shown};
+use command::bytes::{escape, put, shortened};
 use command::{Colour, Failure, File, Session, Table, paint};
 use pb::condition::Condition;
 use proto::ensemble::raft::v1 as pb;
@@ -230,7 +230,7 @@ async fn print_write(
         let before = before.unwrap_or_else(|| "it is new".into());
         let text = format!("{key} is {change} at version {version} ({before})");
         let response = json!({ "done": true, "version": version, "previous": previous });
-        session.answer(text, response).await;
+        session.respond(text, response).await;
         return Ok(());
     }
     let state = match &current {
@@ -257,7 +257,7 @@ async fn list(
             (_, false) => client.send(request.clone()).await,
         };
         let pb::RangeResponse { items, more, .. } = page.map_err(failure("range"))?;
-        session.answer(table(&items), items.iter().map(to_json).collect::<Value>()).await;
+        session.respond(table(&items), items.iter().map(to_json).collect::<Value>()).await;
         left = left.map(|left| left.saturating_sub(items.len() as u64));
         request.after = match items.last() {
             Some(last) if more && left != Some(0) => Some(last.key.clone()),
@@ -299,7 +299,7 @@ async fn show(session: &Session, event: pb::Event) {
         (true, false) => ("deleted", Colour::Red),
         (true, true) => ("expired", Colour::Yellow),
     };
-    let mut text = format!("{} {} {}", event.version, paint(colour, kind), shown(&item.key));
+    let mut text = format!("{} {} {}", event.version, paint(colour, kind), escape(&item.key));
     let mut json = to_json(&item);
     if event.deleted {
         let mut object = Map::new();
@@ -310,7 +310,7 @@ async fn show(session: &Session, event: pb::Event) {
     }
     json["version"] = event.version.into();
     json["event"] = kind.into();
-    session.answer(text, json).await;
+    session.respond(text, json).await;
 }
 
 fn table(items: &[pb::Item]) -> Table {
@@ -318,7 +318,7 @@ fn table(items: &[pb::Item]) -> Table {
     for pb::Item { key, value, version, created, lease } in items {
         let lease = lease.map_or_else(|| "-".to_owned(), |lease| lease.to_string());
         let value = shortened(value);
-        table.row([shown(key).into(), version.into(), created.into(), lease.into(), value.into()]);
+        table.row([escape(key).into(), version.into(), created.into(), lease.into(), value.into()]);
     }
     table
 }

@@ -63,7 +63,7 @@ impl Leases {
                     return Ok(());
                 }
                 let response = json!({ "id": id, "ttl_ms": ttl_ms });
-                session.answer(format!("lease {id} is kept alive"), response).await;
+                session.respond(format!("lease {id} is kept alive"), response).await;
                 renew_until_it_ends(client, id, Duration::from_millis(ttl_ms)).await;
                 return Err(Failure::new(format!("lease {id} has ended")));
             }
@@ -71,7 +71,7 @@ impl Leases {
                 let request = pb::RevokeLeaseRequest { lease: id, ..<_>::default() };
                 let keys = send_in_session(client, request).await.map_err(failure("revoke"))?.keys;
                 let text = format!("lease {id} has ended; keys deleted: {keys}");
-                session.answer(text, json!({ "done": true, "keys": keys })).await;
+                session.respond(text, json!({ "done": true, "keys": keys })).await;
             }
             Self::Show { id } => {
                 let request = pb::GetLeaseRequest { lease: id, ..<_>::default() };
@@ -80,7 +80,7 @@ impl Leases {
                 let [left, ttl] = [left_ms, ttl_ms].map(|ms| ms as f64 / 1e3);
                 let text = format!("lease {id}: {left} of {ttl} s left; keys: {keys}");
                 let response = json!({ "ttl_ms": ttl_ms, "left_ms": left_ms, "keys": keys });
-                session.answer(text, response).await;
+                session.respond(text, response).await;
             }
         }
         Ok(())
@@ -89,7 +89,7 @@ impl Leases {
 
 async fn show(session: &Session, id: u64, ttl_ms: u64) {
     let text = format!("lease {id} ends in {} s", ttl_ms as f64 / 1e3);
-    session.answer(text, json!({ "id": id, "ttl_ms": ttl_ms })).await;
+    session.respond(text, json!({ "id": id, "ttl_ms": ttl_ms })).await;
 }
 
 /// Renews a lease, and returns its time to live in milliseconds.

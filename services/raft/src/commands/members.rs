@@ -62,7 +62,7 @@ impl Members {
             }
         };
         result.map_err(failure(format!("member {id}")))?;
-        session.answer(text, json!({ "done": true })).await;
+        session.respond(text, json!({ "done": true })).await;
         Ok(())
     }
 }
@@ -81,7 +81,7 @@ async fn list(session: &Session, client: &Client) -> Result<(), Failure> {
         let role = (*role).into();
         table.row([id.into(), address.into(), role, matches.into(), silent.into()]);
     }
-    session.answer(table, members).await;
+    session.respond(table, members).await;
     Ok(())
 }
 
@@ -117,7 +117,7 @@ pub(super) async fn snapshot(
                 let text =
                     format!("{address}: the snapshot contains all entries up to {last_index}");
                 let response = json!({ "address": address, "last_index": last_index });
-                session.answer(text, response).await;
+                session.respond(text, response).await;
             }
             Err(error) => {
                 session.progress(format!("snapshot: {error}")).await;

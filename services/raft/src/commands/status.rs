@@ -49,7 +49,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     loop {
         let rows = rows(session, client).await;
-        session.answer(table(&rows), &rows).await;
+        session.respond(table(&rows), &rows).await;
         let Some(seconds) = watch else {
             return match rows.iter().filter(|row| row.status.is_some()).count() {
                 0 => Err(unreachable()),

@@ -27,7 +27,7 @@ pub(super) fn status_with_reason(
 impl Service {
     /// Rejects requests and closes the connection after this node was removed from the cluster.
     pub(super) fn check_membership(&self) -> Result<(), Status> {
-        self.removal_status().map_or(Ok(()), |status| Err(status::closing(status)))
+        self.removal_status().map_or(Ok(()), |status| Err(status::close_connection(status)))
     }
 
     /// Returns UNAVAILABLE with the reason REMOVED and the addresses of the members, if this node

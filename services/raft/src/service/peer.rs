@@ -67,7 +67,7 @@ impl Service {
                         return;
                     }
                 }
-                Err(FieldError(field, reason)) => {
+                Err(FieldError { field, reason }) => {
                     warn!(from = from.0, field, reason, "a malformed message was ignored");
                 }
             }

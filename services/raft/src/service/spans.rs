@@ -36,10 +36,10 @@ impl CommandSpans {
     /// Starts a span for a forwarded command, and makes it the parent of later spans.
     pub(super) fn received(&self, from: NodeId, message: &mut Message) {
         let Message::Propose(_, request_id, Command { trace, .. }) = message else { return };
-        let span = self.telemetry.span_under("raft propose", SpanKind::Server, *trace);
+        let span = self.telemetry.child_span("raft propose", SpanKind::Server, *trace);
         if !span.is_none() {
             *trace = span.trace();
-            self.spans.hold(SpanKey::Proposal(from, *request_id), span);
+            self.spans.insert(SpanKey::Proposal(from, *request_id), span);
         }
     }
 
@@ -58,9 +58,9 @@ impl CommandSpans {
 
     /// Starts the commit span of a command that the leader has appended.
     pub(super) fn logged(&self, index: Index, trace: Trace) {
-        let span = self.telemetry.span_under("raft commit", SpanKind::Internal, trace);
+        let span = self.telemetry.child_span("raft commit", SpanKind::Internal, trace);
         set_index(&span, index);
-        self.spans.hold(SpanKey::Commit(index), span);
+        self.spans.insert(SpanKey::Commit(index), span);
     }
 
     pub(super) fn committed(&self, index: Index) {
@@ -79,7 +79,7 @@ impl CommandSpans {
         let spans = entries.filter_map(|entry| {
             let Payload::Command(command) = &entry.payload else { return None };
             let kind = SpanKind::Internal;
-            let span = self.telemetry.span_under("raft append", kind, command.trace);
+            let span = self.telemetry.child_span("raft append", kind, command.trace);
             set_index(&span, entry.index);
             (!span.is_none()).then_some(span)
         });
@@ -88,5 +88,5 @@ impl CommandSpans {
 }
 
 fn set_index(span: &Span, index: Index) {
-    span.note(names::RAFT_INDEX, i64::try_from(index.0).unwrap_or(i64::MAX));
+    span.set_attribute(names::RAFT_INDEX, i64::try_from(index.0).unwrap_or(i64::MAX));
 }

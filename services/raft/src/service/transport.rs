@@ -201,7 +201,7 @@ impl PeerTransport {
         peer.incoming += 1;
         peer.identity = Some(identity);
         // The node is reachable again, so a broken link to it is retried at once.
-        peer.link.nudge();
+        peer.link.reconnect_now();
         true
     }
 
@@ -240,7 +240,7 @@ impl PeerTransport {
             }
         };
         let (connector, sent) = (self.connector.clone(), self.traffic.to(&to.0.to_string()));
-        let link = OneWayLink::keep(connector, address.to_owned(), sent, open, on_broken);
+        let link = OneWayLink::spawn(connector, address.to_owned(), sent, open, on_broken);
         Peer { address: address.to_owned(), link, member, incoming: 0, identity: None }
     }
 
@@ -255,7 +255,7 @@ impl PeerTransport {
         }
         let known = lock(&self.known);
         let Some(peer) = known.get(&to) else { return false };
-        peer.link.say(wire::encode(message, self.local.me))
+        peer.link.send(wire::encode(message, self.local.me))
     }
 
     /// Returns a receiver of the next response to this node.
@@ -415,14 +415,14 @@ impl LocalNode {
             return;
         }
         if !is_rejected {
-            return self.events.tell("is no longer rejected by most voters");
+            return self.events.publish("is no longer rejected by most voters");
         }
         let (me, reason) = (self.me.0, reason.unwrap_or("see the warnings in its log"));
         if let Some(reject) = lock(&self.reject).take() {
             // An error means that the process is exiting anyway.
             let _ = reject.send(anyhow::anyhow!("the other nodes reject node {me}: {reason}"));
         } else {
-            self.events.tell(&format!("is not ready, because most voters reject it: {reason}"));
+            self.events.publish(&format!("is not ready, because most voters reject it: {reason}"));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chassis::server::status::{FieldError, Parsed, wrong};
+use chassis::server::status::{FieldError, Parsed, field_error};
 use chassis::telemetry::{decode_trace, encode_trace};
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
@@ -27,7 +27,7 @@ fn bounded(field: &str, number: u64) -> Parsed<u64> {
     if number < NUMBER_LIMIT {
         return Ok(number);
     }
-    Err(wrong(field, format!("{number} is too large")))
+    Err(field_error(field, format!("{number} is too large")))
 }
 
 pub(super) fn index(field: &str, number: u64) -> Parsed<Index> {
@@ -65,16 +65,18 @@ pub(super) fn share_bytes(bytes: &Arc<[u8]>) -> Bytes {
 
 pub(crate) fn key(bytes: &[u8]) -> Parsed<Key> {
     match bytes.len() {
-        0 => Err(wrong("key", "empty")),
+        0 => Err(field_error("key", "empty")),
         1..=store::KEY_LIMIT => Ok(bytes.into()),
-        length => Err(wrong("key", format!("{length} bytes; at most {}", store::KEY_LIMIT))),
+        length => Err(field_error("key", format!("{length} bytes; at most {}", store::KEY_LIMIT))),
     }
 }
 
 pub(crate) fn value(bytes: &[u8]) -> Parsed<Value> {
     match bytes.len() {
         0..=store::VALUE_LIMIT => Ok(bytes.into()),
-        length => Err(wrong("value", format!("{length} bytes; at most {}", store::VALUE_LIMIT))),
+        length => {
+            Err(field_error("value", format!("{length} bytes; at most {}", store::VALUE_LIMIT)))
+        }
     }
 }
 
@@ -115,11 +117,11 @@ pub(crate) fn decode_entry(entry: pb::Entry) -> Parsed<Entry> {
     };
     let index = index("index", entry.index)?;
     if index == Index(0) {
-        return Err(wrong("index", "0 is before the first entry"));
+        return Err(field_error("index", "0 is before the first entry"));
     }
     let (term, time) = (term("term", entry.term)?, time("time_ms", entry.time_ms)?);
     if term == Term(0) {
-        return Err(wrong("term", "term 0 has no leader"));
+        return Err(field_error("term", "term 0 has no leader"));
     }
     Ok(Entry { index, term, time, payload })
 }
@@ -128,7 +130,7 @@ pub(crate) fn decode_entry(entry: pb::Entry) -> Parsed<Entry> {
 pub(crate) fn decode_entries(entries: Vec<pb::Entry>) -> Parsed<Vec<Arc<Entry>>> {
     if entries.len() > ENTRIES_LIMIT {
         let reason = format!("{} items; at most {ENTRIES_LIMIT}", entries.len());
-        return Err(wrong("entries", reason));
+        return Err(field_error("entries", reason));
     }
     let mut read: Vec<Arc<Entry>> = Vec::with_capacity(entries.len());
     for (number, entry) in entries.into_iter().enumerate() {
@@ -136,11 +138,11 @@ pub(crate) fn decode_entries(entries: Vec<pb::Entry>) -> Parsed<Vec<Arc<Entry>>>
         let entry = decode_entry(entry).map_err(within)?;
         if let Some(before) = read.last() {
             let reason = if entry.index != before.index.next() {
-                Err(wrong("index", format!("{} after {}", entry.index, before.index)))
+                Err(field_error("index", format!("{} after {}", entry.index, before.index)))
             } else if entry.term < before.term {
-                Err(wrong("term", format!("{:?} after {:?}", entry.term, before.term)))
+                Err(field_error("term", format!("{:?} after {:?}", entry.term, before.term)))
             } else if entry.time < before.time {
-                Err(wrong("time_ms", format!("{:?} after {:?}", entry.time, before.time)))
+                Err(field_error("time_ms", format!("{:?} after {:?}", entry.time, before.time)))
             } else {
                 Ok(())
             };
@@ -178,7 +180,7 @@ pub(crate) fn encode_command(command: &Command) -> pb::Command {
 pub(crate) fn decode_command(command: pb::Command) -> Parsed<Command> {
     use pb::command::Action as Wire;
     let session_sequence = command.session_sequence.map(decode_session_sequence).transpose()?;
-    let action = match command.action.ok_or_else(|| wrong("action", "missing"))? {
+    let action = match command.action.ok_or_else(|| field_error("action", "missing"))? {
         Wire::Put(put) => Action::Put {
             key: key(&put.key)?,
             value: value(&put.value)?,
@@ -195,7 +197,7 @@ pub(crate) fn decode_command(command: pb::Command) -> Parsed<Command> {
         Wire::OpenSession(pb::Empty {}) => Action::OpenSession,
         Wire::CloseSession(session) => Action::CloseSession(session_id(session)?),
     };
-    store::check(&action).map_err(|(field, reason)| wrong(field, reason))?;
+    store::check(&action).map_err(|(field, reason)| field_error(field, reason))?;
     Ok(Command { session_sequence, action, trace: decode_trace(&command.trace)? })
 }
 
@@ -211,7 +213,7 @@ pub(crate) fn decode_session_sequence(
     session_sequence: pb::SessionSequence,
 ) -> Parsed<SessionSequence> {
     if session_sequence.sequence == 0 {
-        return Err(wrong("sequence", "0; the first command of a session is 1"));
+        return Err(field_error("sequence", "0; the first command of a session is 1"));
     }
     Ok(SessionSequence {
         session: session_id(session_sequence.session)?,
@@ -253,19 +255,19 @@ pub(crate) fn encode_configuration(configuration: &Configuration) -> pb::Configu
 pub(crate) fn decode_configuration(configuration: pb::Configuration) -> Parsed<Configuration> {
     let count = configuration.members.len();
     if count > MEMBERS_LIMIT {
-        return Err(wrong("members", format!("{count} items; at most {MEMBERS_LIMIT}")));
+        return Err(field_error("members", format!("{count} items; at most {MEMBERS_LIMIT}")));
     }
     let mut members = BTreeMap::new();
     for (number, member) in configuration.members.into_iter().enumerate() {
         let within = |wrong: FieldError| wrong.within(&format!("members[{number}]"));
         let (id, member) = decode_member(member).map_err(within)?;
         if members.last_key_value().is_some_and(|(&before, _)| id <= before) {
-            return Err(within(wrong("id", "not in order")));
+            return Err(within(field_error("id", "not in order")));
         }
         members.insert(id, member);
     }
     if members.is_empty() {
-        return Err(wrong("members", "there are none"));
+        return Err(field_error("members", "there are none"));
     }
     Ok(Configuration { members })
 }
@@ -285,7 +287,7 @@ pub(crate) fn decode_member(member: pb::Member) -> Parsed<(NodeId, Member)> {
         Ok(pb::member::MemberRole::Joining) => MemberRole::Joining,
         Ok(pb::member::MemberRole::Learner) => MemberRole::Learner,
         Ok(pb::member::MemberRole::Unspecified) | Err(_) => {
-            return Err(wrong("role", format!("{} is not a known value", member.role)));
+            return Err(field_error("role", format!("{} is not a known value", member.role)));
         }
     };
     Ok((NodeId(member.id), Member { address: address(&member.address)?, role }))
@@ -293,11 +295,11 @@ pub(crate) fn decode_member(member: pb::Member) -> Parsed<(NodeId, Member)> {
 
 pub(crate) fn address(text: &str) -> Parsed<Arc<str>> {
     if text.is_empty() {
-        return Err(wrong("address", "empty"));
+        return Err(field_error("address", "empty"));
     }
     if text.len() > ADDRESS_LIMIT {
         let reason = format!("{} bytes; at most {ADDRESS_LIMIT}", text.len());
-        return Err(wrong("address", reason));
+        return Err(field_error("address", reason));
     }
     Ok(text.into())
 }

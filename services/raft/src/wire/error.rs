@@ -1,6 +1,6 @@
 //! The errors of forwarded requests.
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use pb::error::Reason;
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
@@ -33,7 +33,7 @@ pub(crate) fn encode_error(error: &Error) -> pb::Error {
 }
 
 pub(crate) fn decode_error(error: &pb::Error) -> Parsed<Error> {
-    let member = || error.member.map(NodeId).ok_or_else(|| wrong("member", "missing"));
+    let member = || error.member.map(NodeId).ok_or_else(|| field_error("member", "missing"));
     Ok(match Reason::try_from(error.reason) {
         Ok(Reason::NotLeader) => Error::NotLeader(error.member.map(NodeId)),
         Ok(Reason::Busy) => Error::Busy,
@@ -51,7 +51,7 @@ pub(crate) fn decode_error(error: &pb::Error) -> Parsed<Error> {
         // Each node checks the requests of its own clients, so this is a difference in versions.
         Ok(Reason::Invalid) => Error::Invalid("command", "contradicts the limits of the leader"),
         Ok(Reason::Unspecified) | Err(_) => {
-            return Err(wrong("reason", format!("{} is not a known value", error.reason)));
+            return Err(field_error("reason", format!("{} is not a known value", error.reason)));
         }
     })
 }

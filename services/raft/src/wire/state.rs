@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use proto::ensemble::raft::v1 as pb;
 use raft_protocol::SnapshotChunk;
 use raft_protocol::store::{Event, Item, Key, RESPONSES_LIMIT, Session, StoreChunk, StoreResponse};
@@ -35,7 +35,7 @@ pub(crate) fn decode_item(item: &pb::Item) -> Parsed<(Key, Item)> {
 fn decode_item_without_key(item: &pb::Item) -> Parsed<Item> {
     let (version, created) = (index("version", item.version)?, index("created", item.created)?);
     if version < created {
-        return Err(wrong("created", format!("{created} is after {version}")));
+        return Err(field_error("created", format!("{created} is after {version}")));
     }
     let lease = item.lease.map(lease_id).transpose()?;
     Ok(Item { value: value(&item.value)?, version, created, lease })
@@ -55,9 +55,9 @@ pub(crate) fn encode_event(event: &Event) -> pb::Event {
 }
 
 pub(crate) fn decode_event(event: pb::Event) -> Parsed<Event> {
-    let item = event.item.ok_or_else(|| wrong("item", "missing"))?;
+    let item = event.item.ok_or_else(|| field_error("item", "missing"))?;
     if event.expired && !event.deleted {
-        return Err(wrong("expired", "nothing was deleted"));
+        return Err(field_error("expired", "nothing was deleted"));
     }
     let version = index("version", event.version)?;
     let key = key(&item.key)?;
@@ -100,7 +100,7 @@ pub(crate) fn decode_response(response: pb::StoreResponse) -> Parsed<StoreRespon
     let previous = |written: &pb::WriteResult| {
         written.previous.map(|previous| index("previous", previous)).transpose()
     };
-    Ok(match response.response.ok_or_else(|| wrong("response", "missing"))? {
+    Ok(match response.response.ok_or_else(|| field_error("response", "missing"))? {
         Wire::Put(written) => StoreResponse::Put {
             version: index("version", written.version)?,
             previous: previous(&written)?,
@@ -159,7 +159,7 @@ pub(crate) fn encode_chunk(chunk: &SnapshotChunk) -> pb::SnapshotChunk {
 
 pub(crate) fn decode_chunk(chunk: pb::SnapshotChunk) -> Parsed<SnapshotChunk> {
     use pb::snapshot_chunk::Chunk as Wire;
-    Ok(SnapshotChunk::Store(match chunk.chunk.ok_or_else(|| wrong("chunk", "missing"))? {
+    Ok(SnapshotChunk::Store(match chunk.chunk.ok_or_else(|| field_error("chunk", "missing"))? {
         Wire::Configuration(members) => {
             return Ok(SnapshotChunk::Configuration(Arc::new(decode_configuration(members)?)));
         }
@@ -203,7 +203,7 @@ fn encode_session(session: &Session) -> pb::sessions::Session {
 fn decode_session(session: pb::sessions::Session) -> Parsed<Session> {
     let count = session.responses.len();
     if count > RESPONSES_LIMIT {
-        return Err(wrong("responses", format!("{count} items; at most {RESPONSES_LIMIT}")));
+        return Err(field_error("responses", format!("{count} items; at most {RESPONSES_LIMIT}")));
     }
     let responses = session.responses.into_iter();
     Ok(Session {

@@ -225,7 +225,7 @@ fn forwarded_requests_survive_a_round_trip() {
 
 /// Returns the field that a decoder has rejected.
 fn field<T: std::fmt::Debug>(outcome: Parsed<T>) -> String {
-    outcome.unwrap_err().0
+    outcome.unwrap_err().field
 }
 
 #[test]

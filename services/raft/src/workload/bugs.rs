@@ -121,7 +121,7 @@ impl Model for Cluster {
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
         if let Notification::Response(request_id, response, _) = notification {
-            return Some((*request_id, Outcome::Answered(response_json(response))));
+            return Some((*request_id, Outcome::Succeeded(response_json(response))));
         }
         let Notification::Failed(request_id, error) = notification else { return None };
         let may_be_executed = *error == Error::Unknown;

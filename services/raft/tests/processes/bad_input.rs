@@ -153,7 +153,7 @@ async fn second_node_with_the_same_id_does_not_start() {
     let other = cluster.root.path().join("other");
     variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
     variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
-    let output = Process::start(NODE, &variables).refused(TEST_TIMEOUT).await;
+    let output = Process::start(NODE, &variables).expect_failure(TEST_TIMEOUT).await;
     assert!(output.contains("runs twice"), "{output}");
 }
 
@@ -167,7 +167,7 @@ async fn node_with_swapped_addresses_of_its_peers_does_not_start() {
     let other = cluster.root.path().join("other");
     variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
     variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
-    let output = Process::start(NODE, &variables).refused(TEST_TIMEOUT).await;
+    let output = Process::start(NODE, &variables).expect_failure(TEST_TIMEOUT).await;
     assert!(output.contains(&format!("{two} is the address of node 2, not 3")), "{output}");
 }
 

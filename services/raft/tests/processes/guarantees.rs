@@ -18,7 +18,7 @@ async fn restarts_lose_no_data() {
     for id in 1..=3 {
         load.progress(50).await;
         cluster.node(id).signal(Signal::TERM);
-        let status = cluster.node(id).ended(TEST_TIMEOUT).await;
+        let status = cluster.node(id).wait_for_exit(TEST_TIMEOUT).await;
         assert!(status.success(), "{status}\n{}", cluster.node(id).log());
         cluster.run(id);
         cluster.wait_for_replication().await;
@@ -46,7 +46,7 @@ async fn node_without_its_data_must_rejoin_as_a_new_member() {
         cluster.kill(victim);
         std::fs::remove_dir_all(cluster.directory(victim)).unwrap();
         cluster.run(victim);
-        let status = cluster.node(victim).ended(TEST_TIMEOUT).await;
+        let status = cluster.node(victim).wait_for_exit(TEST_TIMEOUT).await;
         let log = cluster.node(victim).log();
         assert!(!status.success(), "{log}");
         assert!(log.contains("remove the member and add it again"), "{log}");

@@ -26,8 +26,8 @@ impl Load {
     /// Stops the clients and checks the guarantees on their history.
     pub(crate) async fn end(self) {
         let history = self.0.end(&WORKLOAD).await.unwrap();
-        for result in (WORKLOAD.judge)(&history) {
-            assert_eq!(result.holds(), Some(true), "{result:?}");
+        for result in (WORKLOAD.check)(&history) {
+            assert_eq!(result.passed(), Some(true), "{result:?}");
         }
     }
 }

@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
 
 use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
-use testing::collector::{Collector, under};
+use testing::collector::{Collector, children_named};
 
 const PUT: &str = "ensemble.raft.v1.StoreService/Put";
 
@@ -22,19 +22,23 @@ async fn write_through_a_follower_is_traced_on_all_members() {
     let (leader, follower) = cluster.leader_and_follower().await;
     let connector = Connector::new(None);
     let channel = connector.connect(cluster.address(follower), TEST_TIMEOUT).await.unwrap();
-    let span = Span::carried(decode_trace(&[&[7; 24][..], &[1]].concat()).expect("a trace"));
+    let span = Span::from_trace(decode_trace(&[&[7; 24][..], &[1]].concat()).expect("a trace"));
     let (trace, root) = ("07".repeat(16), "07".repeat(8));
     let mut client = StoreServiceClient::new(channel);
     span.scope(client.put(put("k", "v"))).await.unwrap();
     let all = |spans: &[_]| (spans.len() >= 6).then_some(());
     let (_, spans) = collector.until(&trace, all).await;
-    let [server] = under(&spans, &root, PUT)[..] else { panic!("{spans:#?}") };
+    let [server] = children_named(&spans, &root, PUT)[..] else { panic!("{spans:#?}") };
     assert_eq!((server.node(), server.kind), (&*follower.to_string(), SpanKind::Server));
-    let [proposed] = under(&spans, &server.id, "raft propose")[..] else { panic!("{spans:#?}") };
+    let [proposed] = children_named(&spans, &server.id, "raft propose")[..] else {
+        panic!("{spans:#?}")
+    };
     assert_eq!((proposed.node(), proposed.kind), (&*leader.to_string(), SpanKind::Server));
-    let [commit] = under(&spans, &proposed.id, "raft commit")[..] else { panic!("{spans:#?}") };
+    let [commit] = children_named(&spans, &proposed.id, "raft commit")[..] else {
+        panic!("{spans:#?}")
+    };
     assert_eq!(commit.node(), leader.to_string());
-    let appends = under(&spans, &proposed.id, "raft append");
+    let appends = children_named(&spans, &proposed.id, "raft append");
     let nodes: BTreeSet<_> = appends.iter().map(|append| append.node().to_owned()).collect();
     assert_eq!(nodes, cluster.ids().iter().map(u64::to_string).collect());
     for append in appends {

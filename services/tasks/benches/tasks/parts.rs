@@ -25,7 +25,7 @@ pub(super) async fn memory() -> anyhow::Result<Section> {
     }
     let mut section = Section::new("memory", "");
     let figure = Figure::new("master and two workers, idle", "MiB", total);
-    section.add(figure.goal(Goal::AtMost(40.0)).aim(Goal::AtMost(25.0)));
+    section.add(figure.goal(Goal::AtMost(40.0)).stretch_goal(Goal::AtMost(25.0)));
     Ok(section)
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn latency(quick: bool) -> anyhow::Result<Section> {
     let Spread { median, min, max } = Spread::of(taken);
     let mut section = Section::new("latency", "");
     let figure = Figure::new("from a submission to the first output, median", "ms", median);
-    section.add(figure.goal(Goal::AtMost(10.0)).aim(Goal::AtMost(5.0)));
+    section.add(figure.goal(Goal::AtMost(10.0)).stretch_goal(Goal::AtMost(5.0)));
     section.note(format!("{min:.2} to {max:.2} ms"));
     Ok(section)
 }
@@ -72,7 +72,7 @@ async fn submit(cluster: &Cluster, length: Duration) -> anyhow::Result<f64> {
             while Instant::now() < end {
                 let started = Instant::now();
                 match client.submit(shell_command("true")).await {
-                    Ok(_) => tally.answer(started.elapsed()),
+                    Ok(_) => tally.record(started.elapsed()),
                     Err(status) => tally.fail(status).await,
                 }
             }
@@ -94,7 +94,7 @@ pub(super) async fn submissions(quick: bool) -> anyhow::Result<Section> {
     let ratio = Spread::of_ratios(&ours, &disk);
     let figure = Figure::new(format!("{CLIENTS} clients"), "per second", Spread::of(ours).median);
     let figure = figure.against(Spread::of(disk).median).by_rounds(ratio);
-    section.add(figure.goal(Goal::RatioAtLeast(1.5)).aim(Goal::RatioAtLeast(3.0)));
+    section.add(figure.goal(Goal::RatioAtLeast(1.5)).stretch_goal(Goal::RatioAtLeast(3.0)));
     Ok(section)
 }
 
@@ -138,7 +138,7 @@ pub(super) async fn shell(peers: &Peers, quick: bool) -> anyhow::Result<Section>
         let figure = Figure::new(format!("two workers, and {name}"), "per second", median(&ours));
         let figure = figure.against(median(peer)).by_rounds(ratio);
         section.add(match goals {
-            true => figure.goal(Goal::RatioAtLeast(3.0)).aim(Goal::RatioAtLeast(4.0)),
+            true => figure.goal(Goal::RatioAtLeast(3.0)).stretch_goal(Goal::RatioAtLeast(4.0)),
             false => figure,
         });
     }

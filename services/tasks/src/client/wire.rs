@@ -1,6 +1,6 @@
 //! Conversions between our types and the messages of `ensemble.tasks.v1`.
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use jiff::Timestamp;
 use proto::ensemble::tasks::v1 as pb;
 
@@ -17,7 +17,7 @@ fn ms(time: Option<Timestamp>) -> i64 {
 
 /// A message that must be set.
 pub(crate) fn required<T>(field: &str, message: Option<T>) -> Parsed<T> {
-    message.ok_or_else(|| wrong(field, "missing"))
+    message.ok_or_else(|| field_error(field, "missing"))
 }
 
 pub(crate) fn write_spec(spec: Spec) -> pb::Spec {
@@ -51,7 +51,7 @@ pub(crate) fn read_spec(spec: pb::Spec) -> Parsed<Spec> {
         (false, false) => Target::Labels(spec.worker_labels.into_iter().collect()),
         (true, true) => Target::All,
         (true, false) => {
-            return Err(wrong("worker_labels", "contradicts every_worker: set only one"));
+            return Err(field_error("worker_labels", "contradicts every_worker: set only one"));
         }
     };
     Ok(Spec {
@@ -74,7 +74,7 @@ pub(crate) fn read_spec(spec: pb::Spec) -> Parsed<Spec> {
 
 fn read_state(state: i32) -> Parsed<Option<State>> {
     match State::of(state.into()) {
-        None if state != 0 => Err(wrong("state", format!("{state}: no such state"))),
+        None if state != 0 => Err(field_error("state", format!("{state}: no such state"))),
         state => Ok(state),
     }
 }
@@ -203,7 +203,9 @@ pub(crate) fn read_schedule(schedule: pb::Schedule) -> Parsed<Schedule> {
         Ok(pb::Overlap::Unspecified | pb::Overlap::Skip) => Overlap::Skip,
         Ok(pb::Overlap::Queue) => Overlap::Queue,
         Ok(pb::Overlap::Replace) => Overlap::Replace,
-        Err(_) => return Err(wrong("overlap", format!("{}: no such choice", schedule.overlap))),
+        Err(_) => {
+            return Err(field_error("overlap", format!("{}: no such choice", schedule.overlap)));
+        }
     };
     Ok(Schedule {
         name: schedule.name,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use command::{Failure, Place, Session};
+use command::{Failure, OutputStream, Session};
 use tokio::time::timeout;
 
 use crate::client::{Client, compat};
@@ -90,7 +90,8 @@ pub(super) async fn print(
     while let Some(event) = next.with_context(reading)? {
         match event {
             Event::Output(chunk) => {
-                let place = if chunk.is_error { Place::Error } else { Place::Output };
+                let place =
+                    if chunk.is_error { OutputStream::Stderr } else { OutputStream::Stdout };
                 session.write(chunk.data, place).await;
             }
             Event::Task(task) => {

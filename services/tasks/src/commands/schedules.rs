@@ -21,11 +21,11 @@ pub(super) async fn run(
         }
         Command::List => {
             let schedules = client.schedules().await?;
-            session.answer(tables::schedules(&schedules), &schedules).await;
+            session.respond(tables::schedules(&schedules), &schedules).await;
         }
         Command::Remove { name } => {
             client.remove_schedule(&name).await?;
-            session.answer(format!("{name} is removed"), json!({ "removed": name })).await;
+            session.respond(format!("{name} is removed"), json!({ "removed": name })).await;
         }
         Command::Pause { name } => pause(client, name, true, session).await?,
         Command::Resume { name } => pause(client, name, false, session).await?,
@@ -51,5 +51,5 @@ async fn show(schedule: &Schedule, session: &Session) {
         Some(next) => format!("{} runs next at {next:.0}", schedule.name),
         None => format!("{} does not run again", schedule.name),
     };
-    session.answer(text, schedule).await;
+    session.respond(text, schedule).await;
 }

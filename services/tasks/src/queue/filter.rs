@@ -1,6 +1,6 @@
 //! Translates filters into SQL.
 
-use chassis::server::status::wrong;
+use chassis::server::status::field_error;
 use sqlx::any::{AnyArguments, AnyRow};
 use sqlx::query::Query;
 use sqlx::{Any, AnyConnection, Arguments as _, AssertSqlSafe, Encode, Row as _, Type};
@@ -26,7 +26,7 @@ impl Selection {
         let mut selection = Self::default();
         if filter.ids.len() > IDS_LIMIT {
             let reason = format!("{} ids; at most {IDS_LIMIT}", filter.ids.len());
-            return Err(wrong("ids", reason).into());
+            return Err(field_error("ids", reason).into());
         }
         if !filter.ids.is_empty() {
             let ids = filter.ids.iter().map(|id| selection.value(*id));

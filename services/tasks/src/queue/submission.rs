@@ -1,6 +1,6 @@
 //! Validates and inserts new tasks.
 
-use chassis::server::status::wrong;
+use chassis::server::status::field_error;
 use jiff::Timestamp;
 use sqlx::{AssertSqlSafe, Row as _};
 
@@ -22,12 +22,14 @@ impl NewTask {
     pub(crate) fn new(spec: Spec) -> Result<Self> {
         spec.check()?;
         if spec.backoff_ms > 0 && spec.attempts < 2 {
-            return Err(wrong("backoff_ms", "it has no effect without 2 or more attempts").into());
+            return Err(
+                field_error("backoff_ms", "it has no effect without 2 or more attempts").into()
+            );
         }
         let task = Self::from_validated(spec, 0, "");
         if task.json.len() > SPEC_LIMIT {
             let reason = format!("the task has {} bytes; at most {SPEC_LIMIT}", task.json.len());
-            return Err(wrong("spec", reason).into());
+            return Err(field_error("spec", reason).into());
         }
         Ok(task)
     }

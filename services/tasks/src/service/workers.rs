@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chassis::server::status::{Parsed, wrong};
+use chassis::server::status::{Parsed, field_error};
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::worker_service_server::WorkerService;
 use tokio::sync::mpsc;
@@ -74,7 +74,7 @@ impl Connection {
             return Ok(());
         }
         let Some((session, _)) = &self.session else {
-            return Err(wrong("heartbeat", "the first message must have one").into());
+            return Err(field_error("heartbeat", "the first message must have one").into());
         };
         let reports = reports.into_iter().map(wire::read_report).collect::<Parsed<Vec<_>>>()?;
         let master = &self.service.master;

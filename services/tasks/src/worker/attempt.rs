@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::platform::shim::{Cause, Ended, Launch, Output, clock_ms};
+use chassis::platform::shim::{Cause, CommandExit, Launch, Output, clock_ms};
 use tokio::sync::{mpsc, watch};
 
 use super::command::{ShimPool, StopMode};
@@ -157,8 +157,8 @@ impl Runner {
     }
 }
 
-fn attempt_result(ended: Ended, time_limit_ms: u64, stop_mode: StopMode) -> AttemptResult {
-    let Ended { code, stopped, failure } = ended;
+fn attempt_result(ended: CommandExit, time_limit_ms: u64, stop_mode: StopMode) -> AttemptResult {
+    let CommandExit { code, stopped, failure } = ended;
     let result = AttemptResult { exit_code: Some(code), ..AttemptResult::default() };
     match stopped {
         Some(Cause::TimeLimit) => {
@@ -167,10 +167,10 @@ fn attempt_result(ended: Ended, time_limit_ms: u64, stop_mode: StopMode) -> Atte
             let reason = format!("stopped after its time limit of {time_limit_ms} ms");
             AttemptResult { exit_code: Some(code), reason, ..result }
         }
-        Some(Cause::Order) if stop_mode == StopMode::Cancel => {
+        Some(Cause::StopRequest) if stop_mode == StopMode::Cancel => {
             AttemptResult { cancelled: true, ..result }
         }
-        Some(Cause::Order) => {
+        Some(Cause::StopRequest) => {
             AttemptResult { requeue: true, reason: "its worker was stopped".into(), ..result }
         }
         Some(Cause::Lease) => {

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use chassis::platform::shim::{Ended, Event, Launch, Order, Output, PIPE_BYTES, Shim};
+use chassis::platform::shim::{CommandExit, Event, Launch, Output, PIPE_BYTES, Shim, ShimRequest};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -36,7 +36,7 @@ impl ShimPool {
         lease_end: watch::Receiver<u64>,
         stop_mode: watch::Receiver<StopMode>,
         chunks: mpsc::Sender<Output>,
-    ) -> io::Result<Ended> {
+    ) -> io::Result<CommandExit> {
         let idle = self.0.lock().expect("no holder panics").pop();
         let mut shim = idle.map_or_else(Shim::start, Ok)?;
         let ended = run_under(&mut shim, launch, lease_end, stop_mode, chunks).await;
@@ -55,9 +55,9 @@ async fn run_under(
     mut lease_end: watch::Receiver<u64>,
     mut stop_mode: watch::Receiver<StopMode>,
     chunks: mpsc::Sender<Output>,
-) -> io::Result<Ended> {
+) -> io::Result<CommandExit> {
     let launch = Launch { lease_end: *lease_end.borrow_and_update(), ..launch };
-    shim.order(&Order::Run(launch)).await?;
+    shim.send(&ShimRequest::Run(launch)).await?;
     let mut chunk: Option<Output> = None;
     let mut next_read = Instant::now();
     let ended = loop {
@@ -65,16 +65,17 @@ async fn run_under(
         tokio::select! {
             event = shim.next(may_read) => match event? {
                 Event::Output(output) => chunk = Some(output),
-                Event::Ended(ended) => break ended,
+                Event::CommandExit(ended) => break ended,
             },
             Ok(()) = lease_end.changed() => {
                 let end = *lease_end.borrow_and_update();
-                shim.order(&Order::Renew(end)).await?;
+                shim.send(&ShimRequest::Renew(end)).await?;
             }
             Ok(()) = stop_mode.changed() => {
                 let stop_mode = *stop_mode.borrow_and_update();
-                let order = if stop_mode == StopMode::Kill { Order::Renew(0) } else { Order::Stop };
-                shim.order(&order).await?;
+                let is_kill = stop_mode == StopMode::Kill;
+                let request = if is_kill { ShimRequest::Renew(0) } else { ShimRequest::Stop };
+                shim.send(&request).await?;
             }
             () = sleep_until(next_read), if chunk.is_none() && !may_read => (),
             Ok(permit) = chunks.reserve(), if chunk.is_some() => {

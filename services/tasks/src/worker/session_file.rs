@@ -7,7 +7,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use chassis::platform::{FileExt as _, OpenOptionsExt as _, is_own, refuse_links, shim};
+use chassis::platform::{FileExt as _, OpenOptionsExt as _, is_own, no_follow, shim};
 use tokio::time::{Instant, sleep};
 
 /// After a worker was killed, its commands end within this time.
@@ -25,7 +25,7 @@ impl SessionFile {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
         // In a shared directory, the name could be a symbolic link to another file.
-        let file = refuse_links(&mut options).mode(0o600).open(path)?;
+        let file = no_follow(&mut options).mode(0o600).open(path)?;
         if !is_own(&file.metadata()?) {
             return Err(io::Error::other("it belongs to another user"));
         }

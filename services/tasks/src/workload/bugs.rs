@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fault_test::{Call, InjectedBug, Outcome, Run};
+use fault_test::{InjectedBug, Operation, Outcome, Run};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -136,18 +136,18 @@ impl Cluster {
 
     fn record(&mut self, operation: &'static str, input: Value, response: Value) {
         let (began_us, ended_us) = (self.now.as_micros() as u64, self.now.as_micros() as u64);
-        let outcome = Outcome::Answered(response);
-        let call = Call { client: 0, operation, input, began_us, ended_us, outcome };
-        self.run.history.calls.push(call);
+        let outcome = Outcome::Succeeded(response);
+        let call = Operation { client: 0, name: operation, input, began_us, ended_us, outcome };
+        self.run.history.operations.push(call);
     }
 
     fn log(&mut self, line: String) {
-        self.run.story.push((self.now, line));
+        self.run.events.push((self.now, line));
     }
 
     /// A client submits a task. If the response is lost, it retries the request.
     async fn submit(&mut self) -> Result<()> {
-        let name = (self.run.history.calls.len() + 1).to_string();
+        let name = (self.run.history.operations.len() + 1).to_string();
         let key = if self.bug == Some(Bug::IgnoreKeys) { "" } else { &name };
         let (cmd, key) = ("x".to_owned(), key.to_owned());
         let labels = Labels::from([(NAME_LABEL.to_owned(), name.clone())]);
@@ -219,7 +219,7 @@ impl Cluster {
         if self.bug == Some(Bug::RequeueOnRestart) {
             let forgets = "the master restarts, and forgets the lease of task";
             let lines = self.commands.iter().map(|it| (self.now, format!("{forgets} {}", it.task)));
-            self.run.story.extend(lines);
+            self.run.events.extend(lines);
             for worker in 0..WORKERS {
                 self.end_session(worker).await?;
             }

@@ -60,13 +60,13 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
         }
     }
     let history = load.end(&WORKLOAD).await.unwrap();
-    assert_eq!(history.calls.iter().find(|call| call.answer().is_none()), None);
-    for result in (WORKLOAD.judge)(&history) {
-        assert_eq!(result.holds(), Some(true), "{result:?}");
+    assert_eq!(history.operations.iter().find(|call| call.response().is_none()), None);
+    for result in (WORKLOAD.check)(&history) {
+        assert_eq!(result.passed(), Some(true), "{result:?}");
     }
     let (client, shell) = (cluster.client(), cluster.shell());
     let mut checks = JoinSet::new();
-    for (_, _, task) in history.answered("read") {
+    for (_, _, task) in history.succeeded("read") {
         let id = task["id"].as_i64().unwrap();
         let (client, shell) = (client.clone(), shell.clone());
         if checks.len() == CHECKS {

@@ -132,7 +132,7 @@ async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
     task.until_alive(2).await;
     task.end(&cluster, 2..).await;
     let last = following.await.unwrap().pop();
-    assert!(matches!(last, Some(Output::Answer(_))), "{last:?}");
+    assert!(matches!(last, Some(Output::Response(_))), "{last:?}");
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn stopped_worker_drains_and_returns_what_takes_too_long() {
     let task = LongTask::start(&cluster).await;
     let worker = cluster.workers[0].as_mut().unwrap();
     worker.signal(Signal::TERM);
-    assert!(worker.ended(DEADLINE).await.success());
+    assert!(worker.wait_for_exit(DEADLINE).await.success());
     cluster.until(task.id, |task| task.state == State::Queued).await;
     assert_eq!(cluster.client().workers().await.unwrap(), []);
     cluster.start_worker(0);

@@ -131,5 +131,5 @@ async fn requests_without_the_token_are_rejected() {
 async fn empty_list_of_programs_does_not_allow_all() {
     let variables = [("TASKS_ADDRESS", free_address()), ("TASKS_PROGRAMS", " , ".into())];
     let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
-    assert!(worker.refused(DEADLINE).await.contains("TASKS_PROGRAMS names no program"));
+    assert!(worker.expect_failure(DEADLINE).await.contains("TASKS_PROGRAMS names no program"));
 }

@@ -1,6 +1,6 @@
 //! The bugs that `ensemble test text --bug NAME` injects, to show that the checker finds them.
 
-use fault_test::{InjectedBug, cut, respond_to_each, swap_responses};
+use fault_test::{InjectedBug, respond_to_each, swap_responses, truncate_randomly};
 use serde_json::{Value, json};
 
 use super::{expected_response, random_request};
@@ -32,7 +32,7 @@ pub(super) static BUGS: &[InjectedBug] = &[
             respond_to_each(seed, random_request, |random, input| {
                 let mut input = input.clone();
                 if let Some(text) = input["text"].as_str() {
-                    input["text"] = json!(cut(random, text));
+                    input["text"] = json!(truncate_randomly(random, text));
                 }
                 expected_response(&input)
             })

@@ -121,7 +121,7 @@ async fn contend(servers: &Servers, clients: usize, length: Duration) -> anyhow:
             while started.elapsed() < length {
                 let began = Instant::now();
                 match timeout(DEADLINE, lock_client.lock_and_unlock()).await {
-                    Ok(Ok(())) => tally.answer(began.elapsed()),
+                    Ok(Ok(())) => tally.record(began.elapsed()),
                     Ok(Err(error)) => tally.fail(format!("{error:#}")).await,
                     Err(_) => tally.fail("no lock in time").await,
                 }

@@ -96,7 +96,7 @@ impl Model for Nodes {
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
         let Notification::Response(request_id, outcome) = notification else { return None };
         let outcome = match outcome {
-            Ok(fencing_token) => Outcome::Answered(json!({ "fencing_token": fencing_token })),
+            Ok(fencing_token) => Outcome::Succeeded(json!({ "fencing_token": fencing_token })),
             Err(error) => Outcome::Failed(format!("{error:?}")),
         };
         Some((*request_id, outcome))

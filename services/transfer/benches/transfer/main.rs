@@ -212,7 +212,7 @@ impl Testbed {
             figure.by_rounds(Spread::of_ratios(ours, peer))
         };
         let plain = figure(what.to_owned(), ours);
-        let plain = plain.goal(Goal::RatioAtLeast(1.0)).aim(Goal::RatioAtLeast(1.5));
+        let plain = plain.goal(Goal::RatioAtLeast(1.0)).stretch_goal(Goal::RatioAtLeast(1.5));
         Ok([plain, figure(format!("{what}, with a key"), sealed)])
     }
 }

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use command::bytes::shown;
+use command::bytes::escape;
 use transfer_protocol::{Action, Attributes, ServerHello, View};
 
 use super::{Client, OnProgress, Summary, read_list, receive_list};
@@ -115,7 +115,7 @@ impl Client {
 }
 
 fn check(name: &str) -> anyhow::Result<()> {
-    check_name(name).map_err(|reason| anyhow!("`{}`: {reason}", shown(name.as_bytes())))
+    check_name(name).map_err(|reason| anyhow!("`{}`: {reason}", escape(name.as_bytes())))
 }
 
 /// Adds the steps that send a directory, and counts its files.
@@ -133,7 +133,7 @@ fn walk(path: &Path, name: &str, steps: &mut Vec<Step>, all: &mut Summary) -> an
                 steps.push(Step::File(path, name));
             }
             Kind::Directory => walk(&path, &name, steps, all)?,
-            Kind::Other => all.skipped.push(shown(name.as_bytes())),
+            Kind::Other => all.skipped.push(escape(name.as_bytes())),
         }
     }
     steps.push(Step::Directory(attributes, name.to_owned()));
@@ -185,7 +185,7 @@ impl Download<'_> {
             let (name, local) =
                 (format!("{name}/{}", entry.name), format!("{local}/{}", entry.name));
             if entry.kind == Kind::Other {
-                self.summary.skipped.push(shown(name.as_bytes()));
+                self.summary.skipped.push(escape(name.as_bytes()));
                 continue;
             }
             // The server chooses these names.

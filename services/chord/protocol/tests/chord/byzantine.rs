@@ -358,8 +358,10 @@ impl MixedRing {
             Actor::Honest(Box::new(chord))
         };
         let mut simulator = Simulator::new(seed, honest.clone(), make);
-        simulator
-            .set_fault_profile(FaultProfile { latency: ms(1)..=ms(20), ..FaultProfile::calm() });
+        simulator.set_fault_profile(FaultProfile {
+            latency: ms(1)..=ms(20),
+            ..FaultProfile::reliable()
+        });
         let (waiting, steps) = (BTreeMap::new(), 0);
         Self { simulator, id_space, honest, byzantine_nodes, random, waiting, steps }
     }

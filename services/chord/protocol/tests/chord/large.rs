@@ -42,8 +42,10 @@ impl Cluster {
             Chord::new(config, contacts, StdRng::seed_from_u64(seed))
         };
         let mut simulator = Simulator::new(seed, [first], make);
-        simulator
-            .set_fault_profile(FaultProfile { latency: ms(1)..=ms(10), ..FaultProfile::calm() });
+        simulator.set_fault_profile(FaultProfile {
+            latency: ms(1)..=ms(10),
+            ..FaultProfile::reliable()
+        });
         Self { simulator, id_space, replicas, random, up: vec![first], next: 1 }
     }
 
@@ -163,7 +165,7 @@ impl Cluster {
         self.simulator.set_fault_profile(FaultProfile {
             latency,
             hint: 1.0,
-            ..FaultProfile::calm()
+            ..FaultProfile::reliable()
         });
         let began = self.simulator.now();
         for node in leaving {
@@ -223,7 +225,7 @@ fn node_joins_a_ring_whose_responses_are_late() {
     };
     let mut simulator = Simulator::new(0, [24, 8].map(NodeId), make);
     simulator
-        .set_fault_profile(FaultProfile { latency: ms(300)..=ms(300), ..FaultProfile::calm() });
+        .set_fault_profile(FaultProfile { latency: ms(300)..=ms(300), ..FaultProfile::reliable() });
     simulator.run_until(ms(60_000), |_, _| ());
     assert!(simulator.node(NodeId(8)).is_some_and(Chord::is_member));
 }

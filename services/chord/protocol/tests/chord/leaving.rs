@@ -21,7 +21,7 @@ fn last_node_does_not_wait_for_nodes_that_left() {
         // One latency for all messages, because a link keeps their order.
         let latency = simulator.random().random_range(ms(1)..ms(100));
         let profile =
-            FaultProfile { latency: latency..=latency, hint: 1.0, ..FaultProfile::calm() };
+            FaultProfile { latency: latency..=latency, hint: 1.0, ..FaultProfile::reliable() };
         simulator.set_fault_profile(profile);
         let save = Action::Save(b"value".as_slice().into());
         let save = operation(Id(3), b"key".as_slice(), save);

@@ -54,31 +54,37 @@ pub(crate) struct Parameters {
 
 /// Delays stay so short that no live node is suspected.
 fn churn() -> FaultProfile {
-    let pauses = Some(FaultRate { between: ms(800), lasting: ms(30) });
+    let pauses = Some(FaultRate { interval: ms(800), duration: ms(30) });
     FaultProfile {
         latency: ms(1)..=ms(20),
-        repetition: 0.02,
+        duplication: 0.02,
         hint: 0.5,
         drift_ppm: 10_000,
         pauses,
-        ..FaultProfile::calm()
+        ..FaultProfile::reliable()
     }
 }
 
 /// So many messages are lost that live nodes are often suspected.
 fn lossy() -> FaultProfile {
     let (straggling, straggler) = (0.02, ms(1_500));
-    FaultProfile { loss: 0.12, straggling, straggler, pauses: None, ..churn() }
+    FaultProfile {
+        loss: 0.12,
+        spike_probability: straggling,
+        max_latency: straggler,
+        pauses: None,
+        ..churn()
+    }
 }
 
 /// Nodes are suspended for longer than the timeout.
 fn paused() -> FaultProfile {
-    FaultProfile { pauses: Some(FaultRate { between: ms(400), lasting: ms(600) }), ..churn() }
+    FaultProfile { pauses: Some(FaultRate { interval: ms(400), duration: ms(600) }), ..churn() }
 }
 
 /// All faults at once, including crashes in the middle of a step.
 fn harsh() -> FaultProfile {
-    FaultProfile { sync: ms(0)..=ms(0), stalling: 0.0, ..FaultProfile::harsh() }
+    FaultProfile { sync: ms(0)..=ms(0), stall_probability: 0.0, ..FaultProfile::harsh() }
 }
 
 /// The fault profiles, and the number of seeds for each.
@@ -133,7 +139,7 @@ impl Parameters {
             // Little memory and few concurrent operations. Nodes neither crash nor leave. Messages
             // are not repeated, because the repetition of a rejected save may find space.
             "low-memory" => Self {
-                profile: FaultProfile { repetition: 0.0, ..churn() },
+                profile: FaultProfile { duplication: 0.0, ..churn() },
                 crashes: false,
                 leaves: false,
                 bytes_limit: ITEM_BYTES * random.random_range(5..30),

@@ -53,7 +53,7 @@ pub(crate) struct ChordScript {
 impl Scenario for ChordScript {
     type Protocol = Chord;
 
-    fn make(me: NodeId, _: Vec<chord_protocol::Record>, seed: u64) -> Chord {
+    fn create(me: NodeId, _: Vec<chord_protocol::Record>, seed: u64) -> Chord {
         let config = Config::new(peer(me.0), BITS);
         let bytes_limit = if me == SMALL_NODE { 100 } else { config.bytes_limit };
         let create_after = Some(ms(1_000));
@@ -151,7 +151,8 @@ impl ChordScript {
     fn is_shown(&self, line: &str) -> bool {
         let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
         let node = |node: &String| has(&[&format!(" {node} "), &format!("start {node}")]);
-        let is_noise = has(&["in vain", "stopped", " link to ", "< from "]);
+        let is_noise =
+            has(&["dropped (node down) to", "dropped (partition) to", " link to ", "< from "]);
         if is_noise || !self.only.as_ref().is_none_or(node) {
             return false;
         }

@@ -387,8 +387,10 @@ impl Simulation {
     /// Ends all faults. Checks that the ring and every key recover.
     pub(crate) fn verify_recovery(&mut self) {
         self.simulator.heal();
-        self.simulator
-            .set_fault_profile(FaultProfile { latency: ms(1)..=ms(20), ..FaultProfile::calm() });
+        self.simulator.set_fault_profile(FaultProfile {
+            latency: ms(1)..=ms(20),
+            ..FaultProfile::reliable()
+        });
         // All nodes that ever ran start again.
         self.up.clone_from(&self.ever_started);
         self.leaving.retain(|node| self.simulator.is_up(*node));

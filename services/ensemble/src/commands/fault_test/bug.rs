@@ -1,5 +1,5 @@
-//! `ensemble test SYSTEM --bug NAME`: breaks a rule of an algorithm in the simulator, and tells
-//! what comes of it.
+//! `ensemble test SYSTEM --bug NAME`: injects a bug into an algorithm in the simulator, and prints
+//! a counterexample.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -18,37 +18,40 @@ pub(super) fn run(
     palette: Palette,
 ) -> Result<ExitCode> {
     let bug = workload.bugs.iter().find(|bug| bug.name == name);
-    let bug = bug.context("there is no such flaw")?;
-    // A seed repeats one simulation. Without it, many are searched for a short story.
+    let bug = bug.context("there is no such bug")?;
+    // A seed repeats one simulation. Without it, many are searched for a short counterexample.
     let (first, limit) = seed.map_or((0, u64::MAX), |seed| (seed, 1));
-    let Some(finding) = fault_test::find(workload, bug.run, first, limit) else {
+    let Some(counterexample) = fault_test::find(workload, bug.run, first, limit) else {
         match seed {
-            Some(seed) => bail!("{name} does no damage with seed {seed}; try it without --seed"),
-            None => bail!("{name} did no damage in any simulation"),
+            Some(seed) => bail!("{name} violates nothing with seed {seed}; try without --seed"),
+            None => bail!("{name} violated no guarantee in any simulation"),
         }
     };
-    writeln!(io::stdout(), "{}", palette.apply(story(workload, bug, &finding)))?;
+    writeln!(io::stdout(), "{}", palette.apply(describe(workload, bug, &counterexample)))?;
     Ok(ExitCode::from(VIOLATED))
 }
 
-fn story(workload: &Workload, bug: &InjectedBug, finding: &Counterexample) -> String {
-    let mut text = format!("{} with a flaw: {}.\n\n", workload.system, bug.about);
-    for (at, line) in &finding.story {
+fn describe(workload: &Workload, bug: &InjectedBug, counterexample: &Counterexample) -> String {
+    let (system, about) = (workload.system, bug.about);
+    let mut text = format!("{system} with an injected bug: {about}.\n\nCounterexample:\n");
+    for (at, line) in &counterexample.events {
         let at = paint(Colour::BrightBlack, format!("{:8.3} s", at.as_secs_f64()));
         let _ = writeln!(text, "{at}  {line}");
     }
-    let reason = finding.reason.trim_end();
-    let reason = match &finding.guarantee {
+    let reason = counterexample.reason.trim_end();
+    let reason = match &counterexample.guarantee {
         Some(guarantee) => format!("Violated: {guarantee}.\n{reason}"),
         None => format!("Violated: {reason}."),
     };
     let _ = write!(text, "\n{}\n\n", paint(Colour::Red, reason));
-    let (system, name, seed) = (workload.system, bug.name, finding.seed);
-    let tried = match finding.tried {
+    let (name, seed) = (bug.name, counterexample.seed);
+    let attempts = match counterexample.attempts {
         1 => String::new(),
-        tried => format!("It took {tried} simulations to find a violation. "),
+        attempts => format!("It took {attempts} simulations to find a violation. "),
     };
-    let _ =
-        write!(text, "{tried}Repeat this one: ensemble test {system} --bug {name} --seed {seed}");
+    let _ = write!(
+        text,
+        "{attempts}Repeat this one: ensemble test {system} --bug {name} --seed {seed}"
+    );
     text
 }

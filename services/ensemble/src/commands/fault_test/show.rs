@@ -1,4 +1,4 @@
-//! What a proof prints: its progress, and the verdict.
+//! The output of a fault test: its progress and its results.
 
 use std::cell::Cell;
 use std::io::{self, IsTerminal as _};
@@ -12,18 +12,18 @@ use tokio::time::Instant;
 use crate::terminal::time::short;
 
 /// Shows the progress on standard error.
-pub(super) struct Screen {
+pub(super) struct ProgressDisplay {
     started: Instant,
     length: Duration,
     is_terminal: bool,
-    /// Whether the last line shows the number of calls.
+    /// Whether the last line shows the number of operations.
     has_status: Cell<bool>,
 }
 
-impl Screen {
+impl ProgressDisplay {
     pub(super) fn new(options: &Options) -> Self {
         let (seed, length) = (options.seed, options.length);
-        eprintln!("ensemble: {} clients call for {}; seed {seed}", options.clients, short(length));
+        eprintln!("ensemble: {} clients run for {}; seed {seed}", options.clients, short(length));
         let is_terminal = io::stderr().is_terminal();
         Self { started: Instant::now(), length, is_terminal, has_status: Cell::new(false) }
     }
@@ -31,19 +31,19 @@ impl Screen {
     pub(super) fn show(&self, progress: Progress) {
         let now = self.started.elapsed();
         let text = match progress {
-            Progress::Calls(calls) => {
+            Progress::Operations(operations) => {
                 if self.is_terminal {
                     let (now, all) = (now.as_secs(), self.length.as_secs());
-                    eprint!("\r\x1b[K{now} of {all} s, {calls} calls");
+                    eprint!("\r\x1b[K{now} of {all} s, {operations} operations");
                     self.has_status.set(true);
                 }
                 return;
             }
             Progress::Fault(kind, services) => {
-                format!("{:<8} {}", kind.name(), services.join(", "))
+                format!("{:<17} {}", kind.name(), services.join(", "))
             }
             Progress::Healed => {
-                "all faults have ended; waiting until clients are served".to_owned()
+                "all faults are healed; waiting for the system to recover".to_owned()
             }
             Progress::Problem(problem) => format!("cannot inject a fault: {problem}"),
         };
@@ -51,7 +51,7 @@ impl Screen {
         eprintln!("{:7.1} s  {text}", now.as_secs_f64());
     }
 
-    /// Removes the number of calls.
+    /// Removes the number of operations.
     pub(super) fn clear(&self) {
         if self.has_status.replace(false) {
             eprint!("\r\x1b[K");
@@ -59,20 +59,21 @@ impl Screen {
     }
 }
 
-/// The verdict, the guarantees, and the longest time without service after each kind of fault.
-pub(super) fn summary(workload: &Workload, seed: u64, proof: &TestRun, report: &Path) -> String {
-    let (system, calls, faults) = (workload.system, proof.history.calls.len(), proof.faults.len());
-    let time = short(Duration::from_micros(proof.ended_us));
-    let verdict = match proof.holds() {
-        true => paint(Colour::Green, format!("{system} keeps its word")),
-        false => paint(Colour::Red, format!("{system} breaks its word")),
+/// The overall result, the result of each check, and the longest outage after each kind of fault.
+pub(super) fn summary(workload: &Workload, seed: u64, test_run: &TestRun, report: &Path) -> String {
+    let (system, operations, faults) =
+        (workload.system, test_run.history.operations.len(), test_run.faults.len());
+    let time = short(Duration::from_micros(test_run.ended_us));
+    let verdict = match test_run.passed() {
+        true => paint(Colour::Green, format!("{system} passed")),
+        false => paint(Colour::Red, format!("{system} failed")),
     };
-    let mut guarantees = Table::new(["VERDICT", "JUDGED", "GUARANTEE"]);
-    for result in &proof.results {
-        let verdict = match result.holds() {
-            Some(true) => TableCell::painted("holds", Colour::Green),
-            Some(false) => TableCell::painted("violated", Colour::Red),
-            None => TableCell::painted("not judged", Colour::BrightBlack),
+    let mut guarantees = Table::new(["RESULT", "CHECKED", "GUARANTEE"]);
+    for result in &test_run.results {
+        let verdict = match result.passed() {
+            Some(true) => TableCell::painted("passed", Colour::Green),
+            Some(false) => TableCell::painted("failed", Colour::Red),
+            None => TableCell::painted("inconclusive", Colour::BrightBlack),
         };
         guarantees.row([verdict, result.checked.into(), (&result.title).into()]);
     }
@@ -81,24 +82,26 @@ pub(super) fn summary(workload: &Workload, seed: u64, proof: &TestRun, report: &
         1 => "with one fault".to_owned(),
         faults => format!("with {faults} faults"),
     };
-    let mut text =
-        format!("{verdict}: {calls} calls in {time} {faults}, seed {seed}\n\n{guarantees}");
-    for result in &proof.results {
+    let headline = format!("{verdict}: {operations} operations in {time} {faults}, seed {seed}");
+    let mut text = format!("{headline}\n\n{guarantees}");
+    for result in &test_run.results {
         let Some(violation) = &result.violation else { continue };
         let reason = violation.reason.trim_end();
         text = format!("{text}\n\n{}\n{reason}", paint(Colour::Red, &result.title));
-        for call in violation.calls.iter().filter_map(|place| proof.history.calls.get(*place)) {
-            let at = Duration::from_micros(call.began_us).as_secs_f64();
-            text = format!("{text}\n{at:8.3} s  {call}");
+        for operation in
+            violation.operations.iter().filter_map(|index| test_run.history.operations.get(*index))
+        {
+            let at = Duration::from_micros(operation.began_us).as_secs_f64();
+            text = format!("{text}\n{at:8.3} s  {operation}");
         }
     }
-    if !proof.faults.is_empty() {
-        let mut outages = Table::new(["FAULT", "TIMES", "LONGEST TIME WITHOUT AN ANSWER"]);
-        for outage in proof.outages() {
+    if !test_run.faults.is_empty() {
+        let mut outages = Table::new(["FAULT", "COUNT", "LONGEST OUTAGE"]);
+        for outage in test_run.outages() {
             let longest = short(Duration::from_micros(outage.longest_us));
             outages.row([outage.kind.name().into(), outage.count.into(), longest.into()]);
         }
         text = format!("{text}\n\n{outages}");
     }
-    format!("{text}\n\nThe report: {}", report.display())
+    format!("{text}\n\nReport: {}", report.display())
 }

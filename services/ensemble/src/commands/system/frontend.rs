@@ -14,8 +14,8 @@ use chassis::client::channel::{Connector, is_address};
 use chassis::platform::{Signal, StopSignal, StopSignals, send_signal};
 use clap::{ArgMatches, Args};
 use command::{
-    Answer, Cache, Certs, Commands, Frontend, Node, Output, Place, Program, Usage, has_role,
-    is_of_system,
+    Cache, Certs, Commands, Frontend, Node, Output, OutputStream, Program, Response, Usage,
+    has_role, is_of_system,
 };
 use tokio_stream::StreamExt as _;
 
@@ -33,7 +33,7 @@ pub(super) const INTERRUPTED: u8 = 130;
 const COMMON_OPTIONS: &str = "Shared options (a command rejects those that it does not use)";
 
 // Not a doc comment, which clap would show as the help of each system.
-// Each command says in its `Usage` which of them it uses.
+// Each command declares in its `Usage` which of them it uses.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = COMMON_OPTIONS)]
 pub(super) struct Options {
@@ -314,8 +314,8 @@ impl Printer {
             }
             match output {
                 None => return Ok(0),
-                Some(Output::Answer(answer)) => {
-                    let printed = self.answer(&answer, terminal.is_shell);
+                Some(Output::Response(response)) => {
+                    let printed = self.print(&response, terminal.is_shell);
                     // After `| head`, the command ends what it has started, as after Ctrl-C.
                     if printed.is_err() && running.interrupt() {
                         let _ =
@@ -347,30 +347,31 @@ impl Printer {
         }
     }
 
-    fn answer(self, answer: &Answer, is_shell: bool) -> io::Result<()> {
-        if let (Some(Place::Error), Some(bytes), false) = (answer.written, &answer.value, self.json)
+    fn print(self, response: &Response, is_shell: bool) -> io::Result<()> {
+        if let (Some(OutputStream::Stderr), Some(bytes), false) =
+            (response.stream, &response.value, self.json)
         {
             return io::stderr().write_all(bytes);
         }
         let mut out = io::stdout().lock();
-        match &answer.value {
-            Some(bytes) if answer.written.is_some() && !self.json => out.write_all(bytes)?,
+        match &response.value {
+            Some(bytes) if response.stream.is_some() && !self.json => out.write_all(bytes)?,
             _ if self.json => {
-                let json = answer.json.get();
+                let json = response.json.get();
                 // A list is printed as one object per line.
-                let items = serde_json::from_str(json).unwrap_or_else(|_| vec![&*answer.json]);
+                let items = serde_json::from_str(json).unwrap_or_else(|_| vec![&*response.json]);
                 for item in items {
                     writeln!(out, "{item}")?;
                 }
             }
-            Some(value) if self.value || answer.text.is_empty() => {
+            Some(value) if self.value || response.text.is_empty() => {
                 out.write_all(value)?;
-                // Separates the answers of several commands.
-                if is_shell && !answer.text.is_empty() {
+                // Separates the responses of several commands.
+                if is_shell && !response.text.is_empty() {
                     writeln!(out)?;
                 }
             }
-            _ => writeln!(out, "{}", self.palette.apply(answer.text.clone()))?,
+            _ => writeln!(out, "{}", self.palette.apply(response.text.clone()))?,
         }
         out.flush()
     }

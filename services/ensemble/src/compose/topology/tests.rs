@@ -32,7 +32,7 @@ fn profiles(names: &[&str]) -> Selection {
 
 fn plan_error(topology: &Topology, selection: &Selection) -> String {
     let plan = topology.plan(selection, &environment(&[]));
-    format!("{:#}", plan.err().expect("refused"))
+    format!("{:#}", plan.err().expect("an error"))
 }
 
 /// Returns all services except the console.

@@ -1,4 +1,4 @@
-//! The core of a client whose requests any node can answer.
+//! The core of a client whose requests any node can serve.
 //!
 //! It keeps one connection, tries the next node when one fails, and gives up at a deadline. Use it
 //! only for requests that can be repeated safely, because a failed request may have taken effect.
@@ -13,15 +13,16 @@ use anyhow::ensure;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use crate::client::channel::{Channel, Connector, is_address, loss, reason};
+use crate::client::backoff::Backoff;
+use crate::client::channel::{Channel, Connector, is_address, reason, transport_error};
 
 /// Limits one connection attempt, so that there is time for other nodes.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
-const FIRST_BACKOFF: Duration = Duration::from_millis(20);
-const LONGEST_BACKOFF: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Applies after each round over all nodes.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-/// Sends a request once, and keeps the answer.
+/// Sends a request once, and stores the response.
 type Sending<'a> = dyn Fn(Channel, Duration) -> Boxed<'a, Result<(), Status>> + Sync + 'a;
 
 /// Sends requests to any of several equivalent nodes. Clones share the connection.
@@ -43,7 +44,7 @@ struct Connection {
 /// Why a request failed.
 #[derive(Debug)]
 pub enum CallError {
-    /// No node answered before the deadline. Contains the last error.
+    /// No node responded before the deadline. Contains the last error.
     Unreachable(String),
     /// A node rejected the request. A retry does not help.
     Rejected(Status),
@@ -52,7 +53,7 @@ pub enum CallError {
 impl Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(problem) => write!(f, "no node answers: {problem}"),
+            Self::Unreachable(problem) => write!(f, "no node responds: {problem}"),
             Self::Rejected(status) => f.write_str(&reason(status)),
         }
     }
@@ -72,7 +73,7 @@ impl AnyNode {
         addresses: &[String],
         deadline: Duration,
     ) -> anyhow::Result<Self> {
-        ensure!(!addresses.is_empty(), "no address of a node is known; give one as HOST:PORT");
+        ensure!(!addresses.is_empty(), "no address of a node is known; specify one as HOST:PORT");
         for address in addresses {
             ensure!(is_address(address), "{address}: not HOST:PORT, such as 127.0.0.1:50051");
         }
@@ -86,12 +87,12 @@ impl AnyNode {
         Self { deadline, ..self.clone() }
     }
 
-    /// Sends a request until a node answers or rejects it. `send` receives a connection and the
+    /// Sends a request until a node responds or rejects it. `send` receives a connection and the
     /// remaining time.
     ///
     /// # Errors
     ///
-    /// The request was rejected, or no node answered before the deadline.
+    /// The request was rejected, or no node responded before the deadline.
     pub async fn call<A, F>(
         &self,
         send: impl Fn(Channel, Duration) -> F + Sync,
@@ -100,47 +101,46 @@ impl AnyNode {
         A: Send,
         F: Future<Output = Result<Response<A>, Status>> + Send,
     {
-        let answer = Mutex::new(None);
+        let response = Mutex::new(None);
         let send = |channel, left| -> Boxed<'_, Result<(), Status>> {
             let sending = send(channel, left);
-            let answer = &answer;
+            let response = &response;
             Box::pin(async move {
-                *answer.lock().expect("no holder panics") = Some(sending.await?.into_inner());
+                *response.lock().expect("not poisoned") = Some(sending.await?.into_inner());
                 Ok(())
             })
         };
-        self.repeat(&send).await?;
-        let answer = answer.into_inner().expect("no holder panics");
-        Ok(answer.expect("the last attempt has succeeded"))
+        self.retry(&send).await?;
+        let response = response.into_inner().expect("not poisoned");
+        Ok(response.expect("the last attempt has succeeded"))
     }
 
-    /// Boxed and without the type of the answer, so that it is compiled once and not for each
+    /// Boxed and without the type of the response, so that it is compiled once and not for each
     /// request of each system.
-    fn repeat<'a>(&'a self, send: &'a Sending<'a>) -> Boxed<'a, Result<(), CallError>> {
+    fn retry<'a>(&'a self, send: &'a Sending<'a>) -> Boxed<'a, Result<(), CallError>> {
         Box::pin(async move {
             let end = Instant::now() + self.deadline;
             let (mut problem, mut attempts) = ("the deadline is too short".to_owned(), 0);
-            // The reason of a node that answers says more than the silence of the others.
-            let (mut backoff, mut refusal) = (FIRST_BACKOFF, None);
+            // An error from a node is more informative than the timeouts of the others.
+            let (mut backoff, mut rejection) = (BACKOFF, None);
             loop {
                 let left = end.saturating_duration_since(Instant::now());
                 if left.is_zero() {
-                    return Err(CallError::Unreachable(refusal.unwrap_or(problem)));
+                    return Err(CallError::Unreachable(rejection.unwrap_or(problem)));
                 }
-                let node = self.connection.lock().expect("no holder panics").node;
+                let node = self.connection.lock().expect("not poisoned").node;
                 match self.attempt(node, left, send).await {
-                    Err(CallError::Unreachable(why)) => problem = why,
+                    Err(CallError::Unreachable(cause)) => problem = cause,
                     Err(CallError::Rejected(status)) if status.code() == Code::Unavailable => {
-                        refusal = Some(format!("{}: {}", self.addresses[node], reason(&status)));
+                        rejection = Some(format!("{}: {}", self.addresses[node], reason(&status)));
                     }
-                    ended => return ended,
+                    result => return result,
                 }
-                self.leave(node);
+                self.fail_over(node);
                 attempts += 1;
                 if attempts % self.addresses.len() == 0 {
                     let left = end.saturating_duration_since(Instant::now());
-                    tokio::time::sleep(backoff.min(left)).await;
-                    backoff = (2 * backoff).min(LONGEST_BACKOFF);
+                    tokio::time::sleep(backoff.next_delay().min(left)).await;
                 }
             }
         })
@@ -153,13 +153,14 @@ impl AnyNode {
         send: &Sending<'_>,
     ) -> Result<(), CallError> {
         let address = &self.addresses[node % self.addresses.len()];
-        let open = self.connection.lock().expect("no holder panics").channel.clone();
+        let open = self.connection.lock().expect("not poisoned").channel.clone();
         let channel = match open {
             Some(channel) => channel,
             None => {
-                let connected = self.connector.connect(address, left.min(CONNECT_DEADLINE)).await;
-                let channel = connected.map_err(|why| CallError::Unreachable(why.to_string()))?;
-                let mut connection = self.connection.lock().expect("no holder panics");
+                let connected = self.connector.connect(address, left.min(CONNECT_TIMEOUT)).await;
+                let channel =
+                    connected.map_err(|cause| CallError::Unreachable(cause.to_string()))?;
+                let mut connection = self.connection.lock().expect("not poisoned");
                 if connection.node == node {
                     connection.channel = Some(channel.clone());
                 }
@@ -168,25 +169,27 @@ impl AnyNode {
         };
         match tokio::time::timeout(left, send(channel, left)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(status)) if loss(&status).is_some() => {
+            Ok(Err(status)) if transport_error(&status).is_some() => {
                 Err(CallError::Unreachable(format!("{address}: {}", reason(&status))))
             }
             Ok(Err(status)) => Err(CallError::Rejected(status)),
-            Err(_) => Err(CallError::Unreachable(format!("{address}: no answer within {left:?}"))),
+            Err(_) => {
+                Err(CallError::Unreachable(format!("{address}: no response within {left:?}")))
+            }
         }
     }
 
     /// Switches to the next node, unless another call already did.
-    fn leave(&self, node: usize) {
-        let mut connection = self.connection.lock().expect("no holder panics");
+    fn fail_over(&self, node: usize) {
+        let mut connection = self.connection.lock().expect("not poisoned");
         if connection.node == node {
             *connection = Connection { node: (node + 1) % self.addresses.len(), channel: None };
         }
     }
 }
 
-/// Limits one attempt of [`AnyNode::call`], so that a frozen node leaves time for the others. That
-/// node may still execute the request when it continues.
+/// Limits one attempt of [`AnyNode::call`], so that a paused node leaves time for the others. That
+/// node may still execute the request when it resumes.
 ///
 /// # Errors
 ///
@@ -195,8 +198,8 @@ pub async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    let silent = |_| Status::unavailable(format!("no answer within {limit:?}"));
-    tokio::time::timeout(limit, call).await.map_err(silent)?
+    let timed_out = |_| Status::unavailable(format!("no response within {limit:?}"));
+    tokio::time::timeout(limit, call).await.map_err(timed_out)?
 }
 
 /// Creates a request with a timeout.

@@ -1,9 +1,14 @@
 //! Connections to other processes. No other module creates channels.
+//!
+//! `address.rs` parses addresses, and `error.rs` explains why a call failed.
+
+mod address;
+mod error;
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -21,9 +26,12 @@ use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 use tonic::transport::channel::ResponseFuture;
 use tonic::transport::{self, Endpoint};
-use tonic::{Code, ConnectError, Status, TimeoutExpired};
 use tower::Service;
 
+use self::address::address_of;
+pub use self::address::{is_address, is_loopback, needs_tls};
+use self::error::root_cause;
+pub use self::error::{TransportError, describe, reason, transport_error};
 use crate::Tls;
 use crate::telemetry::span;
 
@@ -33,16 +41,8 @@ const WINDOW: u32 = 1 << 20;
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of one connection attempt of a lazy channel.
 const LAZY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an address of a name may be silent before the next one is tried too.
+/// How long an address of a name may be unresponsive before the next one is tried too.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(150);
-/// The beginning of a status message that generated clients create when the channel is not ready.
-/// Such a status has no source.
-const NOT_READY: &str = "Service was not ready";
-/// The reason of a call that a server answered with something else than HTTP/2.
-const NOT_GRPC: &str = "this port does not speak gRPC, or only with TLS; check the address";
-/// The reason of a call whose service or method the server does not have.
-const NO_SERVICE: &str = "this port belongs to another kind of server; check the address";
-
 type Connecting =
     Pin<Box<dyn Future<Output = Result<transport::Channel, transport::Error>> + Send>>;
 
@@ -62,7 +62,7 @@ impl Connector {
         Self { tls, names: Arc::default(), first_address: 0 }
     }
 
-    /// Begins with another address of a name, because the wrong node may answer at the first one.
+    /// Begins with another address of a name, because another node may listen at the first one.
     pub(crate) fn starting_at(&self, first_address: usize) -> Self {
         Self { first_address, ..self.clone() }
     }
@@ -70,12 +70,12 @@ impl Connector {
     /// Expects a certificate for the host `name` at this `ip:port` from now on. Certificates do not
     /// contain the addresses of pods, because these change.
     pub fn expect_host_name(&self, address: &str, name: &str) {
-        self.names.lock().expect("no holder panics").insert(address.to_owned(), name.to_owned());
+        self.names.lock().expect("not poisoned").insert(address.to_owned(), name.to_owned());
     }
 
     /// Undoes [`expect_host_name`](Self::expect_host_name).
     pub fn forget(&self, address: &str) {
-        self.names.lock().expect("no holder panics").remove(address);
+        self.names.lock().expect("not poisoned").remove(address);
     }
 
     /// The certificates of this process, if it has any.
@@ -156,29 +156,6 @@ fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
         .keep_alive_timeout(Duration::from_secs(5)))
 }
 
-/// Whether a URL needs TLS.
-///
-/// # Errors
-///
-/// `url` is neither `http://HOST:PORT` nor `https://HOST:PORT`.
-pub fn needs_tls(url: &str) -> anyhow::Result<bool> {
-    Ok(address_of(url)?.0)
-}
-
-/// Returns whether a URL needs TLS, and its host and port.
-fn address_of(url: &str) -> anyhow::Result<(bool, &str)> {
-    let (scheme, rest) = url.split_once("://").unwrap_or_default();
-    let address = rest.strip_suffix('/').unwrap_or(rest);
-    let by_tls = match scheme {
-        "http" => Some(false),
-        "https" => Some(true),
-        _ => None,
-    };
-    let by_tls = by_tls.filter(|_| is_address(address));
-    let wrong = || format!("{url}: use http://HOST:PORT, or https://HOST:PORT for mutual TLS");
-    Ok((by_tls.with_context(wrong)?, address))
-}
-
 /// A connection to another process. Clones share it. Every call carries the current span.
 #[derive(Clone, Debug)]
 pub struct Channel(transport::Channel);
@@ -204,91 +181,6 @@ impl Service<http::Request<Body>> for Channel {
     }
 }
 
-/// Returns the innermost error, because tonic's outermost one says only `transport error`.
-fn root_cause(mut error: &(dyn std::error::Error + 'static)) -> String {
-    while let Some(source) = error.source() {
-        error = source;
-    }
-    match error.downcast_ref::<h2::Error>() {
-        // This side has closed the connection, because it cannot parse what it received.
-        Some(error) if error.is_go_away() && error.is_library() => NOT_GRPC.to_owned(),
-        _ => error.to_string(),
-    }
-}
-
-/// Why a call ended without a response from the other process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
-    /// There was no connection, so the request was not sent.
-    Unsent,
-    /// The connection broke before the response arrived, so the request may have taken effect.
-    Broken,
-    /// The timeout of the call expired.
-    Late,
-}
-
-/// Returns why a call got no response, or `None` if the other process returned this status.
-pub fn loss(status: &Status) -> Option<Loss> {
-    // Only a status that was created in this process has a source.
-    let Some(source) = std::error::Error::source(status) else {
-        return status.message().starts_with(NOT_READY).then_some(Loss::Unsent);
-    };
-    let mut next = Some(source);
-    while let Some(error) = next {
-        // hyper cancels only requests that were not sent yet.
-        let waited = error.downcast_ref().is_some_and(hyper::Error::is_canceled);
-        if waited || error.is::<ConnectError>() {
-            return Some(Loss::Unsent);
-        }
-        if error.is::<TimeoutExpired>() {
-            return Some(Loss::Late);
-        }
-        next = error.source();
-    }
-    Some(Loss::Broken)
-}
-
-/// Returns the reason of a failed call: the root cause if it failed in this process, otherwise the
-/// message of the status.
-pub fn reason(status: &Status) -> String {
-    match std::error::Error::source(status) {
-        Some(error) => root_cause(error),
-        // Each gRPC library has its own words for it, and some have none.
-        None if status.code() == Code::Unimplemented => NO_SERVICE.to_owned(),
-        None => status.message().to_owned(),
-    }
-}
-
-/// Describes an error with its causes like `{:#}`, but a failed call by its [`reason`].
-pub fn describe(error: &anyhow::Error) -> String {
-    let mut causes = Vec::new();
-    for cause in error.chain() {
-        if let Some(status) = cause.downcast_ref::<Status>() {
-            causes.push(reason(status));
-            break;
-        }
-        causes.push(cause.to_string());
-    }
-    causes.join(": ")
-}
-
-/// Whether this is `HOST:PORT`, such as `127.0.0.1:50051`.
-pub fn is_address(address: &str) -> bool {
-    address.rsplit_once(':').is_some_and(|(host, port)| {
-        let port = port.parse::<u16>().is_ok_and(|port| port > 0);
-        port && !host.is_empty() && !host.contains(['/', ' ', '@'])
-    })
-}
-
-/// Whether a host, with or without a port, is loopback.
-pub fn is_loopback(host: &str) -> bool {
-    let name = match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or_default(),
-        None => host.split(':').next().unwrap_or_default(),
-    };
-    name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
 /// A clear text or TLS stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -311,7 +203,7 @@ impl Service<Uri> for Connector {
             let stream = connect_tcp(host, port, connector.first_address).await?;
             let Some(tls) = &connector.tls else { return Ok(boxed(stream)) };
             let address = uri.authority().map_or("", Authority::as_str);
-            let name = connector.names.lock().expect("no holder panics").get(address).cloned();
+            let name = connector.names.lock().expect("not poisoned").get(address).cloned();
             let name = ServerName::try_from(name.unwrap_or_else(|| host.to_owned()));
             let name = name.map_err(io::Error::other)?;
             match TlsConnector::from(tls.client()).connect(name, stream).await {
@@ -335,8 +227,8 @@ async fn connect_tcp(host: &str, port: u16, first_address: usize) -> io::Result<
     Ok(stream)
 }
 
-/// Returns the first connection that succeeds. The attempts overlap, so that a silent address does
-/// not use up the deadline (Happy Eyeballs, RFC 8305).
+/// Returns the first connection that succeeds. The attempts overlap, so that an unresponsive
+/// address does not use up the deadline (Happy Eyeballs, RFC 8305).
 async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let (mut addresses, mut attempts) = (addresses.into_iter(), JoinSet::new());
     let mut error = io::Error::other("the name has no address");
@@ -345,8 +237,8 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
             attempts.spawn(TcpStream::connect(address));
         }
         tokio::select! {
-            ended = attempts.join_next() => match ended {
-                Some(ended) => match ended? {
+            joined = attempts.join_next() => match joined {
+                Some(result) => match result? {
                     Ok(stream) => return Ok(stream),
                     Err(failure) => error = failure,
                 },
@@ -375,7 +267,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn silent_address_does_not_hide_the_next_one() {
+    async fn unresponsive_address_falls_back_to_the_next_one() {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         // A listener ignores connections once its backlog is full.
@@ -390,15 +282,5 @@ mod tests {
         let connecting = connect_any(vec![silent, ([127, 0, 0, 1], 1).into(), open]);
         let stream = tokio::time::timeout(Duration::from_secs(30), connecting).await.unwrap();
         assert_eq!(stream.unwrap().peer_addr().unwrap(), open);
-    }
-
-    #[test]
-    fn only_loopback_hosts_are_accepted() {
-        for host in ["localhost", "localhost:8080", "127.0.0.1:8080", "[::1]:8080", "127.3.2.1"] {
-            assert!(is_loopback(host), "{host}");
-        }
-        for host in ["", "evil.example:8080", "127.0.0.1.evil.example", "10.0.0.1", "[::2]:1"] {
-            assert!(!is_loopback(host), "{host}");
-        }
     }
 }

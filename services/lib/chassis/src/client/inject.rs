@@ -13,19 +13,19 @@ use crate::client::request;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A fault of a process, or the end of all its faults.
+/// A fault to inject into a process, or the removal of all its faults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "lowercase")]
 pub enum Injection {
-    /// Stops the protocol for this time.
+    /// Pauses the protocol for this time.
     Suspend {
         /// 1 to 600,000 milliseconds.
         for_ms: u32,
     },
-    /// Ends the process without a shutdown.
+    /// Kills the process without a graceful shutdown.
     Crash,
     /// Blocks messages between the process and its peers.
-    Cut {
+    Partition {
         /// The names of the peers, or none for all.
         #[serde(default)]
         peers: Vec<String>,
@@ -45,7 +45,7 @@ pub enum Injection {
         /// 0 to 1.
         probability: f64,
     },
-    /// Ends all faults.
+    /// Removes all faults.
     Heal,
 }
 
@@ -68,14 +68,14 @@ impl Injection {
         match self {
             Self::Suspend { .. } => "suspend",
             Self::Crash => "crash",
-            Self::Cut { .. } => "cut",
+            Self::Partition { .. } => "partition",
             Self::Delay { .. } => "delay",
             Self::Drop { .. } => "drop",
             Self::Heal => "heal",
         }
     }
 
-    /// Injects the fault into the process at this address, which must run with `ENSEMBLE_FAULTS=on`.
+    /// Injects the fault into the process at this address, which needs `ENSEMBLE_FAULTS=on`.
     pub async fn inject(&self, connector: &Connector, address: &str) -> Result<(), String> {
         let channel = connector.connect(address, CONNECT_TIMEOUT).await;
         let mut client = FaultServiceClient::new(channel.map_err(|error| format!("{error:#}"))?);
@@ -87,16 +87,17 @@ impl Injection {
             Self::Crash => match client.crash(request(pb::CrashRequest {}, TIMEOUT)).await {
                 // A process that crashes does not respond.
                 Err(status) if status.code() != Code::Unimplemented => Ok(()),
-                answer => answer.map(drop),
+                response => response.map(drop),
             },
-            Self::Cut { peers, direction } => {
+            Self::Partition { peers, direction } => {
                 let direction = match direction {
-                    Direction::Both => pb::cut_request::Direction::Unspecified,
-                    Direction::In => pb::cut_request::Direction::In,
-                    Direction::Out => pb::cut_request::Direction::Out,
+                    Direction::Both => pb::partition_request::Direction::Unspecified,
+                    Direction::In => pb::partition_request::Direction::In,
+                    Direction::Out => pb::partition_request::Direction::Out,
                 };
-                let message = pb::CutRequest { peers: peers.clone(), direction: direction.into() };
-                client.cut(request(message, TIMEOUT)).await.map(drop)
+                let message =
+                    pb::PartitionRequest { peers: peers.clone(), direction: direction.into() };
+                client.partition(request(message, TIMEOUT)).await.map(drop)
             }
             Self::Delay { min_ms, max_ms } => {
                 let message = pb::DelayRequest { min_ms: *min_ms, max_ms: *max_ms };

@@ -5,20 +5,20 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
 
-use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace as line};
-use tokio::sync::{mpsc, oneshot};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace as trace_line};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::trace;
 
-use crate::Faults;
 use crate::driver::faults::Delivery;
+use crate::driver::inbox::Item;
+use crate::driver::timers::Timers;
+use crate::{InboxReceiver, InjectedFaults};
 
-/// Bounded: senders wait when the inbox is full.
-const INBOX_LIMIT: usize = 1024;
 /// Inputs that are processed together, so that one sync makes all their records durable.
 const BATCH_LIMIT: usize = 256;
-/// A timer that is later than this must wait for the messages that have arrived.
-const LATE: Duration = Duration::from_millis(5);
+/// If a timer is overdue by more than this, messages that have arrived are processed first.
+const OVERDUE_THRESHOLD: Duration = Duration::from_millis(5);
 /// How often other tasks run meanwhile, so that these messages reach the inbox: each one passes
 /// through a connection, a stream and a link.
 const YIELDS: usize = 3;
@@ -27,13 +27,13 @@ const DELAYED_LIMIT: usize = 65_536;
 
 /// Performs the effects of a protocol for a role.
 pub trait EffectHandler<P: Protocol> {
-    /// Sees a message from a peer before the protocol does, and may change it. Returns false if the
-    /// protocol must not receive it.
+    /// Inspects a message from a peer before the protocol does, and may change it. Returns false if
+    /// the protocol must not receive it.
     fn receive(&mut self, _from: NodeId, _message: &mut P::Message) -> bool {
         true
     }
 
-    /// Delivers a notice to a local caller.
+    /// Delivers a notification to a local caller.
     fn notify(&mut self, notification: P::Notification);
 
     /// Makes records durable before it returns.
@@ -47,64 +47,27 @@ pub trait EffectHandler<P: Protocol> {
     fn send(&mut self, to: NodeId, message: P::Message);
 }
 
-pub(crate) enum Item<P: Protocol> {
-    Input(Input<P>),
-    View(oneshot::Sender<P::View>),
-}
-
-/// Sends inputs to a protocol. Clones share one queue.
-pub struct Inbox<P: Protocol>(mpsc::Sender<Item<P>>);
-
-impl<P: Protocol> Clone for Inbox<P> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
-
-impl<P: Protocol> Inbox<P> {
-    /// Creates an inbox and its receiver, which [`drive()`] reads.
-    pub fn new() -> (Self, InboxReceiver<P>) {
-        let (sender, receiver) = mpsc::channel(INBOX_LIMIT);
-        (Self(sender), InboxReceiver(receiver))
-    }
-
-    /// Adds an input, and waits while the inbox is full. Returns false if the protocol has ended.
-    pub async fn put(&self, input: Input<P>) -> bool {
-        self.0.send(Item::Input(input)).await.is_ok()
-    }
-
-    /// Returns the view of the protocol, or `None` if it has ended.
-    pub async fn view(&self) -> Option<P::View> {
-        let (answer, view) = oneshot::channel();
-        self.0.send(Item::View(answer)).await.ok()?;
-        view.await.ok()
-    }
-}
-
-/// The receiving end of an [`Inbox`].
-pub struct InboxReceiver<P: Protocol>(pub(crate) mpsc::Receiver<Item<P>>);
-
 /// Runs a protocol until [`EffectHandler::persist`] fails or all inbox senders are dropped, and
 /// returns that reason.
 ///
 /// At TRACE it logs every input and effect of `node` to the target `protocol`, in the format of the
 /// simulator.
-pub async fn drive<P: Protocol, W: EffectHandler<P>>(
+pub async fn drive<P: Protocol, H: EffectHandler<P>>(
     node: NodeId,
     protocol: P,
-    world: W,
+    handler: H,
     receiver: InboxReceiver<P>,
-    faults: Faults,
+    faults: InjectedFaults,
 ) -> anyhow::Result<Infallible> {
     let started = Instant::now();
     Driver {
         node,
         protocol,
-        world,
+        handler,
         faults,
         started,
         out: Outbox::default(),
-        timers: Timers { at: BTreeMap::new(), order: BTreeMap::new() },
+        timers: Timers::new(),
         delayed: BTreeMap::new(),
         records: Vec::new(),
         pending: Vec::new(),
@@ -116,11 +79,11 @@ pub async fn drive<P: Protocol, W: EffectHandler<P>>(
     .await
 }
 
-struct Driver<P: Protocol, W> {
+struct Driver<P: Protocol, H> {
     node: NodeId,
     protocol: P,
-    world: W,
-    faults: Faults,
+    handler: H,
+    faults: InjectedFaults,
     started: Instant,
     out: Outbox<P>,
     timers: Timers<P::Timer>,
@@ -133,7 +96,7 @@ struct Driver<P: Protocol, W> {
     trace: bool,
 }
 
-impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
+impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
     async fn run(
         mut self,
         InboxReceiver(mut inbox): InboxReceiver<P>,
@@ -144,7 +107,7 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
         self.perform().await?;
         loop {
             let next = self.next_wakeup();
-            let alarm = async {
+            let wakeup = async {
                 match next {
                     Some(at) => tokio::time::sleep_until(at).await,
                     None => std::future::pending().await,
@@ -154,10 +117,10 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
                 received = inbox.recv_many(&mut batch, BATCH_LIMIT) => {
                     anyhow::ensure!(received > 0, "all inbox senders were dropped");
                 }
-                () = alarm => (),
+                () = wakeup => (),
             }
             self.faults.wait_until_resumed().await;
-            if self.timers.next().is_some_and(|at| at + LATE <= Instant::now()) {
+            if self.timers.next().is_some_and(|at| at + OVERDUE_THRESHOLD <= Instant::now()) {
                 receive_waiting(&mut inbox, &mut batch).await;
             }
             for item in batch.drain(..) {
@@ -165,9 +128,9 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
                     Item::Input(Input::Message(from, message)) => self.receive(from, message),
                     Item::Input(input) => self.step(input),
                     // The caller may have stopped waiting.
-                    Item::View(answer) => {
+                    Item::View(response) => {
                         let now = Instant::now() - self.started;
-                        drop(answer.send(self.protocol.view_at(now)));
+                        drop(response.send(self.protocol.view_at(now)));
                     }
                 }
             }
@@ -212,19 +175,19 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
     /// Other effects wait for [`Self::perform`].
     fn step(&mut self, mut input: Input<P>) {
         if let Input::Message(from, message) = &mut input
-            && !self.world.receive(*from, message)
+            && !self.handler.receive(*from, message)
         {
             return;
         }
         let now = Instant::now();
         let since = now - self.started;
         if self.trace {
-            trace!(target: "protocol", "{}", line::input(since, self.node, &input));
+            trace!(target: "protocol", "{}", trace_line::input(since, self.node, &input));
         }
         self.protocol.step(since, input, &mut self.out);
         for effect in self.out.drain() {
             if self.trace {
-                trace!(target: "protocol", "{}", line::effect(since, self.node, &effect));
+                trace!(target: "protocol", "{}", trace_line::effect(since, self.node, &effect));
             }
             match effect {
                 Effect::Arm(timer, after) => self.timers.arm(timer, now + after),
@@ -248,7 +211,7 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
     async fn perform(&mut self) -> anyhow::Result<()> {
         if !self.records.is_empty() {
             self.perform_pending(self.first_persist);
-            self.world.persist(std::mem::take(&mut self.records)).await?;
+            self.handler.persist(std::mem::take(&mut self.records)).await?;
         }
         self.perform_pending(self.pending.len());
         Ok(())
@@ -257,10 +220,10 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
     fn perform_pending(&mut self, count: usize) {
         for pending in self.pending.drain(..count) {
             match pending {
-                Pending::Notify(notification) => self.world.notify(notification),
+                Pending::Notify(notification) => self.handler.notify(notification),
                 Pending::Send(to, message) => {
                     if self.faults.allows_sending_to(to) {
-                        self.world.send(to, message);
+                        self.handler.send(to, message);
                     }
                 }
             }
@@ -268,8 +231,8 @@ impl<P: Protocol, W: EffectHandler<P>> Driver<P, W> {
     }
 }
 
-/// Adds the messages that have arrived to a batch. After a slow sync, or a wait for the processor,
-/// they may show that a peer is alive, although the timer for its silence is due.
+/// Adds the messages that have arrived to a batch. After a slow sync, or a wait for the CPU,
+/// they may show that a peer is alive, although its failure timeout is due.
 async fn receive_waiting<P: Protocol>(
     inbox: &mut mpsc::Receiver<Item<P>>,
     batch: &mut Vec<Item<P>>,
@@ -290,56 +253,12 @@ enum Pending<P: Protocol> {
     Send(NodeId, P::Message),
 }
 
-/// Timers by name and by time.
-struct Timers<T> {
-    at: BTreeMap<T, Instant>,
-    order: BTreeMap<(Instant, T), ()>,
-}
-
-impl<T: Copy + Ord> Timers<T> {
-    fn arm(&mut self, timer: T, at: Instant) {
-        self.disarm(timer);
-        self.at.insert(timer, at);
-        self.order.insert((at, timer), ());
-    }
-
-    fn disarm(&mut self, timer: T) {
-        if let Some(at) = self.at.remove(&timer) {
-            self.order.remove(&(at, timer));
-        }
-    }
-
-    fn next(&self) -> Option<Instant> {
-        self.order.first_key_value().map(|(&(at, _), ())| at)
-    }
-
-    fn take_due(&mut self, now: Instant) -> Option<T> {
-        let (&(at, timer), ()) = self.order.first_key_value()?;
-        (at <= now).then(|| {
-            self.disarm(timer);
-            timer
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Inbox;
 
-    #[test]
-    fn rearmed_timer_fires_once_at_the_new_time() {
-        let mut timers = Timers { at: BTreeMap::new(), order: BTreeMap::new() };
-        let start = Instant::now();
-        timers.arm("a", start + Duration::from_secs(1));
-        timers.arm("a", start + Duration::from_secs(3));
-        timers.arm("b", start + Duration::from_secs(2));
-        assert_eq!(timers.take_due(start + Duration::from_secs(2)), Some("b"));
-        assert_eq!(timers.take_due(start + Duration::from_secs(2)), None);
-        assert_eq!(timers.take_due(start + Duration::from_secs(3)), Some("a"));
-        assert_eq!(timers.next(), None);
-    }
-
-    /// Persists and repeats numbers.
+    /// Persists numbers and echoes them.
     #[derive(Debug, Default)]
     struct Ledger {
         flushes: u32,
@@ -415,17 +334,17 @@ mod tests {
 
     impl EffectHandler<Ledger> for Disk {
         fn notify(&mut self, notification: u32) {
-            self.sender.try_send(Event::Notified(notification)).expect("room");
+            self.sender.try_send(Event::Notified(notification)).expect("the channel has capacity");
         }
 
         async fn persist(&mut self, records: Vec<u32>) -> anyhow::Result<()> {
             anyhow::ensure!(!self.full, "no space left");
-            self.sender.try_send(Event::Synced(records.len())).expect("room");
+            self.sender.try_send(Event::Synced(records.len())).expect("the channel has capacity");
             Ok(())
         }
 
         fn send(&mut self, _: NodeId, message: u32) {
-            self.sender.try_send(Event::Sent(message)).expect("room");
+            self.sender.try_send(Event::Sent(message)).expect("the channel has capacity");
         }
     }
 
@@ -439,8 +358,9 @@ mod tests {
         drop(inbox);
         let (sender, mut events) = mpsc::channel(16);
         let disk = Disk { sender, full };
-        let ended = drive(NodeId(1), Ledger::default(), disk, receiver, Faults::default()).await;
-        let Err(reason) = ended;
+        let result =
+            drive(NodeId(1), Ledger::default(), disk, receiver, InjectedFaults::default()).await;
+        let Err(reason) = result;
         let expected = if full { "no space left" } else { "all inbox senders were dropped" };
         assert_eq!(reason.to_string(), expected);
         let mut all = Vec::new();
@@ -451,7 +371,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn batch_is_synced_once_before_its_notices() {
+    async fn batch_is_synced_once_before_its_notifications() {
         let events = run_batch((1..=3).map(Request::Persist), false).await;
         assert_eq!(
             events,
@@ -460,7 +380,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failed_sync_ends_the_driver_without_notices() {
+    async fn failed_sync_ends_the_driver_without_notifications() {
         assert_eq!(run_batch((1..=3).map(Request::Persist), true).await, []);
     }
 
@@ -495,7 +415,8 @@ mod tests {
         });
         let (sender, mut events) = mpsc::channel(16);
         let disk = Disk { sender, full: false };
-        let Err(_) = drive(NodeId(1), Ledger::default(), disk, receiver, Faults::default()).await;
+        let Err(_) =
+            drive(NodeId(1), Ledger::default(), disk, receiver, InjectedFaults::default()).await;
         assert_eq!(events.recv().await, Some(Event::Synced(3)));
     }
 
@@ -506,7 +427,7 @@ mod tests {
         let (sender, mut events) = mpsc::channel(16);
         let disk = Disk { sender, full: false };
         let first = tokio::time::timeout(Duration::from_secs(60), events.recv());
-        let driver = drive(NodeId(1), Ledger::default(), disk, receiver, Faults::default());
+        let driver = drive(NodeId(1), Ledger::default(), disk, receiver, InjectedFaults::default());
         tokio::select! {
             Err(reason) = driver => panic!("{reason}"),
             synced = first => assert_eq!(synced, Ok(Some(Event::Synced(2)))),

@@ -1,30 +1,21 @@
-//! Fault injection into a running process: `ensemble.faults.v1.FaultService` configures faults, and
-//! the driver applies them to incoming and outgoing messages.
+//! The faults that are injected into a running process. `server/fault_service.rs` sets them, and
+//! the event loop applies them to incoming and outgoing messages.
 
 use std::collections::BTreeSet;
-use std::process;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use proto::ensemble::faults::v1::cut_request::Direction;
-use proto::ensemble::faults::v1::fault_service_server::FaultService;
-use proto::ensemble::faults::v1::{
-    CrashRequest, CrashResponse, CutRequest, CutResponse, DelayRequest, DelayResponse, DropRequest,
-    DropResponse, HealRequest, HealResponse, SuspendRequest, SuspendResponse,
-};
 use protocol::NodeId;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
 use tracing::warn;
-
-use crate::server::status::invalid;
 
 /// The injected faults of one process. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Faults {
+pub struct InjectedFaults {
     state: Arc<Mutex<State>>,
     changed: Arc<Notify>,
 }
@@ -34,8 +25,8 @@ struct State {
     suspended_until: Option<Instant>,
     blocked_in: Blocked,
     blocked_out: Blocked,
-    delay: Option<(Duration, Duration)>,
-    drop: f64,
+    delay: Option<RangeInclusive<Duration>>,
+    drop_probability: f64,
     random: Option<StdRng>,
 }
 
@@ -64,9 +55,9 @@ pub(crate) enum Delivery {
     Drop,
 }
 
-impl Faults {
+impl InjectedFaults {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder panics")
+        self.state.lock().expect("not poisoned")
     }
 
     /// Pauses the protocol for a while, as if the process were disconnected.
@@ -76,17 +67,51 @@ impl Faults {
         self.changed.notify_waiters();
     }
 
+    /// Drops messages from these peers, or from all if there are none.
+    pub(crate) fn block_incoming(&self, peers: &[NodeId]) {
+        self.state().blocked_in.add(peers);
+    }
+
+    /// Drops messages to these peers, or to all if there are none.
+    pub(crate) fn block_outgoing(&self, peers: &[NodeId]) {
+        self.state().blocked_out.add(peers);
+    }
+
+    /// Delays each incoming message by a random time in this range.
+    pub(crate) fn set_delay(&self, range: RangeInclusive<Duration>) {
+        self.seeded_state().delay = Some(range);
+    }
+
+    /// Drops each incoming message with this probability, 0 to 1.
+    pub(crate) fn set_drop_probability(&self, probability: f64) {
+        self.seeded_state().drop_probability = probability;
+    }
+
+    /// Removes all faults.
+    pub(crate) fn heal(&self) {
+        *self.state() = State::default();
+        self.changed.notify_waiters();
+    }
+
+    /// Returns the state, with its random number generator initialised.
+    fn seeded_state(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state();
+        // The seed need not be reproducible, because only the simulator replays faults.
+        state.random.get_or_insert_with(|| StdRng::seed_from_u64(crate::seed()));
+        state
+    }
+
     pub(crate) fn delivery(&self, from: NodeId) -> Delivery {
         let state = &mut *self.state();
         if state.blocked_in.contains(from) {
             return Delivery::Drop;
         }
         let Some(random) = &mut state.random else { return Delivery::Deliver };
-        if state.drop > 0.0 && random.random_bool(state.drop) {
+        if state.drop_probability > 0.0 && random.random_bool(state.drop_probability) {
             return Delivery::Drop;
         }
-        match state.delay {
-            Some((least, most)) => Delivery::Delay(random.random_range(least..=most)),
+        match &state.delay {
+            Some(range) => Delivery::Delay(random.random_range(range.clone())),
             None => Delivery::Deliver,
         }
     }
@@ -105,91 +130,5 @@ impl Faults {
                 () = changed => (),
             }
         }
-    }
-}
-
-pub(crate) type PeerNames = Arc<dyn Fn(&str) -> Option<NodeId> + Send + Sync>;
-
-pub(crate) struct FaultInjector {
-    pub(crate) faults: Faults,
-    pub(crate) names: PeerNames,
-}
-
-impl FaultInjector {
-    /// Returns the state, with its random number generator initialised.
-    fn state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.faults.state();
-        // The seed need not be reproducible, because only the simulator replays faults.
-        state.random.get_or_insert_with(|| StdRng::seed_from_u64(crate::seed()));
-        state
-    }
-}
-
-#[tonic::async_trait]
-impl FaultService for FaultInjector {
-    async fn suspend(
-        &self,
-        request: Request<SuspendRequest>,
-    ) -> Result<Response<SuspendResponse>, Status> {
-        let period_ms = request.get_ref().period_ms;
-        if !(1..=600_000).contains(&period_ms) {
-            return Err(invalid("period_ms", "1 to 600,000"));
-        }
-        self.faults.suspend(Duration::from_millis(u64::from(period_ms)));
-        Ok(Response::new(SuspendResponse {}))
-    }
-
-    async fn cut(&self, request: Request<CutRequest>) -> Result<Response<CutResponse>, Status> {
-        let request = request.into_inner();
-        let direction = request.direction();
-        let known = |name: &String| {
-            (self.names)(name).ok_or_else(|| invalid("peers", format!("there is no peer {name}")))
-        };
-        let peers = request.peers.iter().map(known).collect::<Result<Vec<_>, _>>()?;
-        warn!(peers = ?request.peers, ?direction, "fault: cut");
-        let mut state = self.state();
-        if direction != Direction::Out {
-            state.blocked_in.add(&peers);
-        }
-        if direction != Direction::In {
-            state.blocked_out.add(&peers);
-        }
-        Ok(Response::new(CutResponse {}))
-    }
-
-    async fn delay(
-        &self,
-        request: Request<DelayRequest>,
-    ) -> Result<Response<DelayResponse>, Status> {
-        let DelayRequest { min_ms, max_ms } = *request.get_ref();
-        if min_ms > max_ms || max_ms > 60_000 {
-            return Err(invalid("max_ms", "from min_ms to 60,000"));
-        }
-        warn!(min_ms, max_ms, "fault: delay");
-        let time = |ms| Duration::from_millis(u64::from(ms));
-        self.state().delay = Some((time(min_ms), time(max_ms)));
-        Ok(Response::new(DelayResponse {}))
-    }
-
-    async fn drop(&self, request: Request<DropRequest>) -> Result<Response<DropResponse>, Status> {
-        let probability = request.get_ref().probability;
-        if !(0.0..=1.0).contains(&probability) {
-            return Err(invalid("probability", "0 to 1"));
-        }
-        warn!(probability, "fault: drop");
-        self.state().drop = probability;
-        Ok(Response::new(DropResponse {}))
-    }
-
-    async fn heal(&self, _: Request<HealRequest>) -> Result<Response<HealResponse>, Status> {
-        warn!("fault: healed");
-        *self.faults.state() = State::default();
-        self.faults.changed.notify_waiters();
-        Ok(Response::new(HealResponse {}))
-    }
-
-    async fn crash(&self, _: Request<CrashRequest>) -> Result<Response<CrashResponse>, Status> {
-        warn!("fault: crash");
-        process::exit(137);
     }
 }

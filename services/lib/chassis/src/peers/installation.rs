@@ -1,13 +1,13 @@
-//! Tells the nodes of one installation from those of another, without a setting or a disk.
+//! Distinguishes the nodes of one installation from those of another, without a setting or a disk.
 //!
 //! An installation consists of the nodes that name each other in their settings, directly or
-//! through other nodes. An address alone proves nothing, because another installation may get
+//! through other nodes. An address alone is not enough, because another installation may get
 //! it later.
 //!
 //! - The *fingerprint* of a node is a hash of its own address and its seeds, so a restart keeps it.
 //! - Linked nodes share all fingerprints that they know. Nodes with a common one belong together.
 //! - Without a common fingerprint, a node may *join* one of its seeds, but only once: a process
-//!   that answers there later with unknown settings belongs to another installation.
+//!   that listens there later with unknown settings belongs to another installation.
 //!
 //! A process with the id, the address and the seeds of an earlier one counts as its restart. Only
 //! the name of the cluster separates installations that agree in all of these.
@@ -20,12 +20,13 @@ use protocol::NodeId;
 use super::Identity;
 use crate::client::channel::is_loopback;
 
-/// The most fingerprints of each kind. A node whose fingerprint does not fit joins again.
+/// The maximum number of fingerprints of each kind. A node whose fingerprint does not fit joins
+/// again.
 const FINGERPRINTS_LIMIT: usize = 512;
-/// The most seeds in a handshake.
+/// The maximum number of seeds in a handshake.
 const SEEDS_LIMIT: usize = 16;
 
-/// What a node knows about its installation.
+/// A node's knowledge of its installation.
 #[derive(Debug, Default)]
 pub(super) struct Installation {
     /// Empty if this node has no seeds. It then accepts all nodes.
@@ -61,29 +62,31 @@ impl Installation {
         seeds.map(|(id, address)| pb::Seed { node: id.0, address: address.clone() }).collect()
     }
 
-    /// Records that a seed has answered, so that this node joins no later process at its address.
+    /// Records that a seed has responded, so that this node joins no later process at its address.
     pub(super) fn mark_met(&mut self, node: NodeId) {
         self.unmet.remove(&node);
     }
 
     /// Whether a node belongs to this installation, or may join it.
-    pub(super) fn admits(&mut self, them: &pb::Introduction) -> bool {
-        let is_any_in = |set: &BTreeSet<u64>| them.fingerprints.iter().any(|it| set.contains(it));
-        let cannot_tell = self.fingerprints.is_empty() || them.fingerprints.is_empty();
-        let joins = !them.seeds.is_empty() && !is_any_in(&self.foreign) && !self.contradicts(them);
-        let admits = cannot_tell || is_any_in(&self.fingerprints) || joins;
-        if !admits && !them.is_probe {
+    pub(super) fn admits(&mut self, remote: &pb::Handshake) -> bool {
+        let is_any_in = |set: &BTreeSet<u64>| remote.fingerprints.iter().any(|it| set.contains(it));
+        let is_unknown = self.fingerprints.is_empty() || remote.fingerprints.is_empty();
+        let joins =
+            !remote.seeds.is_empty() && !is_any_in(&self.foreign) && !self.contradicts(remote);
+        let admits = is_unknown || is_any_in(&self.fingerprints) || joins;
+        if !admits && !remote.is_probe {
             if self.foreign.len() >= FINGERPRINTS_LIMIT {
                 self.foreign.clear();
             }
-            self.foreign.extend(them.fingerprints.iter().take(FINGERPRINTS_LIMIT));
+            self.foreign.extend(remote.fingerprints.iter().take(FINGERPRINTS_LIMIT));
         }
         admits
     }
 
     /// Whether both nodes name the same third nodes, and all of them at different addresses.
-    fn contradicts(&self, them: &pb::Introduction) -> bool {
-        let third = them.seeds.iter().filter(|seed| ![them.node, them.to].contains(&seed.node));
+    fn contradicts(&self, remote: &pb::Handshake) -> bool {
+        let third =
+            remote.seeds.iter().filter(|seed| ![remote.node, remote.to].contains(&seed.node));
         let agree = third.filter_map(|seed| {
             Some(may_be_same(self.seeds.get(&NodeId(seed.node))?, &seed.address))
         });
@@ -109,7 +112,10 @@ mod tests {
     use super::*;
     use crate::peers::Peer;
 
-    struct Node(NodeId, Installation);
+    struct Node {
+        id: NodeId,
+        installation: Installation,
+    }
 
     /// Starts a node from a list of `ID=ADDRESS`: the node itself first, then its seeds.
     fn start(settings: &str) -> Node {
@@ -119,19 +125,25 @@ mod tests {
         });
         let (me, seeds) = (peers.next().unwrap(), Some(peers.collect()));
         let identity = Identity { system: "test", version: 1, cluster: "a".into(), me, seeds };
-        Node(identity.me.id, Installation::new(&identity))
+        Node { id: identity.me.id, installation: Installation::new(&identity) }
     }
 
     fn links(from: &mut Node, to: &mut Node) -> bool {
-        let (fingerprints, seeds) = (from.1.fingerprints(), from.1.seeds_for(to.0));
-        let (node, empty) = (from.0.0, pb::Introduction::default());
-        let admits =
-            to.1.admits(&pb::Introduction { node, to: to.0.0, fingerprints, seeds, ..empty });
-        from.1.mark_met(to.0);
+        let (fingerprints, seeds) =
+            (from.installation.fingerprints(), from.installation.seeds_for(to.id));
+        let (node, empty) = (from.id.0, pb::Handshake::default());
+        let admits = to.installation.admits(&pb::Handshake {
+            node,
+            to: to.id.0,
+            fingerprints,
+            seeds,
+            ..empty
+        });
+        from.installation.mark_met(to.id);
         if admits {
-            to.1.mark_met(from.0);
-            to.1.merge(&from.1.fingerprints());
-            from.1.merge(&to.1.fingerprints());
+            to.installation.mark_met(from.id);
+            to.installation.merge(&from.installation.fingerprints());
+            from.installation.merge(&to.installation.fingerprints());
         }
         admits
     }
@@ -141,7 +153,7 @@ mod tests {
         let mut member = start("2=a2 1=a1");
         assert!(links(&mut member, &mut start("1=a1")));
         let mut restarted = start("1=a1");
-        assert!(links(&mut start("3=a3 1=a1"), &mut restarted), "a newcomer is faster");
+        assert!(links(&mut start("3=a3 1=a1"), &mut restarted), "a new node links first");
         assert!(links(&mut member, &mut restarted));
         let mut foreign = start("1=a1 7=b7");
         assert!(!links(&mut member, &mut foreign));
@@ -149,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn newcomer_connects_the_groups_of_its_seeds() {
+    fn new_node_connects_the_groups_of_its_seeds() {
         let [mut one, mut two, mut three] = ["1=a1", "2=a2", "3=a3 1=a1 2=a2"].map(start);
         assert!(!links(&mut one, &mut two));
         assert!(links(&mut three, &mut two) && links(&mut three, &mut one));

@@ -16,15 +16,16 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_stream::Stream;
 
-use super::Peer;
-use crate::peers::queue::{Backoff, Queue};
+use super::{Peer, reconnect};
+use crate::client::Backoff;
+use crate::peers::queue::Queue;
 use crate::telemetry::traffic::Counter;
 
-/// The last message of a node that stops. All others have a length.
+/// The last message of a node that stops. All others are not empty.
 pub(super) const STOPPING: Bytes = Bytes::new();
-const REJECTED_PAUSE: Duration = Duration::from_secs(2);
+const REJECTED_DELAY: Duration = Duration::from_secs(2);
 
-/// A stream between two nodes. The greatest one stays.
+/// A stream between two nodes. Of two streams, the one with the higher rank is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StreamId {
     pub(super) number: u64,
@@ -66,13 +67,13 @@ impl Stream for AfterHandshake {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Closed,
-    /// This node has opened the stream, and waits for the answer.
+    /// This node has opened the stream, and waits for the response.
     Handshake,
     Open(Instant),
 }
 
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct PeerLink {
     pub(super) peer: Peer,
     /// Whether there were messages recently.
     pub(super) used: Arc<AtomicBool>,
@@ -83,9 +84,9 @@ pub(super) struct Link {
     state: State,
     /// The newest stream.
     stream: StreamId,
-    /// The process at the other end of it.
-    process: u64,
-    /// The same without the number of broken streams. `None` before the first stream.
+    /// The epoch of the other node on that stream. It changes when messages may have been lost.
+    epoch: u64,
+    /// The random id of the other process. `None` before the first stream.
     pub(super) instance: Option<u64>,
     /// How many attempts of this node have failed.
     pub(super) failures: usize,
@@ -101,7 +102,7 @@ pub(super) struct Link {
     rejection: String,
 }
 
-impl Link {
+impl PeerLink {
     pub(super) fn new(peer: Peer, sent: Counter) -> Self {
         Self {
             stream: StreamId { number: 0, opened_by: peer.id },
@@ -110,14 +111,14 @@ impl Link {
             last_push: Instant::now(),
             is_dialing: false,
             state: State::Closed,
-            process: 0,
+            epoch: 0,
             instance: None,
             failures: 0,
             is_replaced: Arc::default(),
             breaks: 0,
             queue: Queue::new(sent),
             retry_at: None,
-            backoff: Backoff::default(),
+            backoff: reconnect::BACKOFF,
             rejection: String::new(),
         }
     }
@@ -140,7 +141,7 @@ impl Link {
     }
 
     /// How long to wait before the next attempt.
-    pub(super) fn pause(&self) -> Duration {
+    pub(super) fn retry_delay(&self) -> Duration {
         self.retry_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
     }
 
@@ -156,39 +157,39 @@ impl Link {
     }
 
     /// Opens the stream from this node, unless the other one has opened a newer one meanwhile.
-    pub(super) fn end_handshake(&mut self, stream: StreamId, process: u64) -> Option<Outgoing> {
+    pub(super) fn end_handshake(&mut self, stream: StreamId, epoch: u64) -> Option<Outgoing> {
         self.is_dialing = false;
         if self.stream != stream {
             return None;
         }
-        self.open(process);
+        self.open(epoch);
         Some(self.queue.take())
     }
 
     /// Opens a stream from the other node, unless this one knows a newer one. Also returns whether
     /// messages may be lost, because the stream replaces one that the other node no longer reads.
-    pub(super) fn accept(&mut self, stream: StreamId, process: u64) -> Option<(Outgoing, bool)> {
-        let is_same_process = self.process == process;
+    pub(super) fn accept(&mut self, stream: StreamId, epoch: u64) -> Option<(Outgoing, bool)> {
+        let is_same_epoch = self.epoch == epoch;
         let has_newer = match self.state {
             State::Closed => false,
             State::Handshake => stream.rank() < self.stream.rank(),
-            State::Open(_) => is_same_process && stream.rank() < self.stream.rank(),
+            State::Open(_) => is_same_epoch && stream.rank() < self.stream.rank(),
         };
         if has_newer {
             return None;
         }
-        let has_lost = self.is_open() && !is_same_process;
+        let has_lost = self.is_open() && !is_same_epoch;
         if has_lost {
             std::mem::take(&mut self.is_replaced).store(true, Ordering::Relaxed);
         }
         self.stream = stream;
-        self.open(process);
+        self.open(epoch);
         Some((self.queue.take(), has_lost))
     }
 
-    fn open(&mut self, process: u64) {
+    fn open(&mut self, epoch: u64) {
         self.state = State::Open(Instant::now());
-        self.process = process;
+        self.epoch = epoch;
         self.retry_at = None;
         self.rejection.clear();
     }
@@ -204,7 +205,7 @@ impl Link {
         // The messages were meant for this attempt.
         self.queue.renew();
         if !rejection.is_empty() {
-            self.retry_at = Some(Instant::now() + REJECTED_PAUSE);
+            self.retry_at = Some(Instant::now() + REJECTED_DELAY);
         }
         Some(std::mem::replace(&mut self.rejection, rejection.to_owned()) != rejection)
     }
@@ -214,7 +215,7 @@ impl Link {
         self.is_dialing = false;
         if !self.is_open() {
             self.state = State::Closed;
-            self.retry_at = Some(Instant::now() + self.backoff.after(Duration::ZERO));
+            self.retry_at = Some(Instant::now() + self.backoff.next_delay());
         }
     }
 
@@ -225,12 +226,12 @@ impl Link {
             return false;
         }
         self.breaks += u64::from(has_broken);
-        self.retry_at = Some(Instant::now() + self.backoff.after(since.elapsed()));
+        self.retry_at = Some(Instant::now() + reconnect::delay(&mut self.backoff, since.elapsed()));
         self.close();
         true
     }
 
-    /// Closes the stream after the messages that it has already, and says that this node stops.
+    /// Sends [`STOPPING`] after the queued messages, and closes the stream.
     pub(super) fn stop(&mut self) {
         if self.is_open() {
             self.push(STOPPING);
@@ -238,7 +239,7 @@ impl Link {
         }
     }
 
-    /// Closes the stream after the messages that it has already.
+    /// Closes the stream after the queued messages.
     pub(super) fn close(&mut self) {
         if self.is_open() {
             self.state = State::Closed;

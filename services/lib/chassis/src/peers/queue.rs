@@ -1,11 +1,9 @@
-//! What every link to a peer has: a bounded queue of messages, and a growing pause between attempts
-//! to connect.
+//! The bounded queue of messages for one peer.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
@@ -14,8 +12,6 @@ use crate::telemetry::traffic::Counter;
 
 const MESSAGES_LIMIT: usize = 4096;
 const BYTES_LIMIT: usize = 64 << 20;
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The messages for one peer, each with its length in bytes.
 #[derive(Debug)]
@@ -76,19 +72,5 @@ impl<M> Stream for Outgoing<M> {
             self.sent.count();
             message
         }))
-    }
-}
-
-/// The last pause between two attempts.
-#[derive(Debug, Default)]
-pub(crate) struct Backoff(Duration);
-
-impl Backoff {
-    /// Returns the pause after a link that has lasted so long. Only a stable link shortens it, so
-    /// that a peer that closes links at once is not asked all the time.
-    pub(crate) fn after(&mut self, lasted: Duration) -> Duration {
-        let doubled = (2 * self.0).clamp(MIN_BACKOFF, MAX_BACKOFF);
-        self.0 = if lasted >= MAX_BACKOFF { MIN_BACKOFF } else { doubled };
-        self.0
     }
 }

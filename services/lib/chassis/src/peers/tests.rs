@@ -11,20 +11,20 @@ use tonic::transport::server::TcpIncoming;
 
 use super::*;
 use crate::InboxReceiver;
-use crate::driver::event_loop::Item;
+use crate::driver::inbox::Item;
 
 /// A protocol that never runs: the tests read its inbox.
 #[derive(Debug)]
-struct Puppet<M>(PhantomData<M>);
+struct Stub<M>(PhantomData<M>);
 
 #[derive(Clone, Debug, PartialEq)]
 enum Event<M> {
     Message(u64, M),
     Unreachable(u64),
-    Mistaken(u64),
+    WrongNode(u64),
 }
 
-impl<M: Clone + Debug + Send + 'static> Protocol for Puppet<M> {
+impl<M: Clone + Debug + Send + 'static> Protocol for Stub<M> {
     type Message = M;
     type Timer = ();
     type Request = u64;
@@ -41,7 +41,7 @@ impl<M: Clone + Debug + Send + 'static> Protocol for Puppet<M> {
 struct TestHooks;
 
 #[tonic::async_trait]
-impl<M: Clone + Debug + Send + 'static> Hooks<Puppet<M>> for TestHooks {
+impl<M: Clone + Debug + Send + 'static> Hooks<Stub<M>> for TestHooks {
     async fn verify(&self, peer: &Peer) -> Result<(), Status> {
         match peer.id.0 {
             9 => Err(rejection("NODE_9", "it is node 9".to_owned())),
@@ -49,15 +49,15 @@ impl<M: Clone + Debug + Send + 'static> Hooks<Puppet<M>> for TestHooks {
         }
     }
 
-    fn mistaken(&self, peer: &Peer) -> Option<u64> {
+    fn on_wrong_node(&self, peer: &Peer) -> Option<u64> {
         Some(peer.id.0)
     }
 }
 
 /// A node with a runtime of its own, so that it can die like a process.
 struct Node<M: Clone + Debug + Send + 'static> {
-    peers: Peers<Puppet<M>>,
-    inbox: InboxReceiver<Puppet<M>>,
+    peers: Peers<Stub<M>>,
+    inbox: InboxReceiver<Stub<M>>,
     runtime: Option<Runtime>,
 }
 
@@ -85,7 +85,7 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
         let listener = std::net::TcpListener::bind(&identity.me.address).unwrap();
         listener.set_nonblocking(true).unwrap();
         let peers =
-            Peers::with(Connector::new(None), Traffic::default(), identity, inbox, TestHooks);
+            Peers::from_parts(Connector::new(None), Traffic::default(), identity, inbox, TestHooks);
         let service = peers.service();
         runtime.spawn(async move {
             let listener = TcpListener::from_std(listener).unwrap();
@@ -102,10 +102,10 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
 
     async fn next(&mut self) -> Event<M> {
         let item = timeout(Duration::from_secs(60), self.inbox.0.recv());
-        match item.await.expect("in time").expect("it runs") {
+        match item.await.expect("in time").expect("the inbox is open") {
             Item::Input(Input::Message(from, message)) => Event::Message(from.0, message),
             Item::Input(Input::Unreachable(peer)) => Event::Unreachable(peer.0),
-            Item::Input(Input::Request(peer)) => Event::Mistaken(peer),
+            Item::Input(Input::Request(peer)) => Event::WrongNode(peer),
             Item::Input(Input::Start | Input::Timeout(())) | Item::View(_) => unreachable!(),
         }
     }
@@ -119,9 +119,9 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
     }
 
     /// Waits until this node has one stream and no task that opens another.
-    async fn settled(&self) {
+    async fn wait_for_one_stream(&self) {
         let mut streams = self.peers.0.streams.subscribe();
-        let one = streams.wait_for(|(open, _)| *open == 1);
+        let one = streams.wait_for(|streams| streams.open == 1);
         timeout(Duration::from_secs(60), one).await.expect("in time").unwrap();
     }
 }
@@ -195,9 +195,9 @@ async fn simultaneous_links_become_one_without_loss() {
         let (mut one, mut other) = pair(&0, &0).await;
         // Both close, so that both open a new link with the next message.
         for node in [&one, &other] {
-            node.peers.links().values_mut().for_each(Link::close);
+            node.peers.links().values_mut().for_each(PeerLink::close);
             let mut streams = node.peers.0.streams.subscribe();
-            streams.wait_for(|(open, _)| *open == 0).await.unwrap();
+            streams.wait_for(|streams| streams.open == 0).await.unwrap();
         }
         for number in 1..=100 {
             one.send(2, &number);
@@ -207,8 +207,8 @@ async fn simultaneous_links_become_one_without_loss() {
             assert_eq!(one.next().await, Event::Message(2, number));
             assert_eq!(other.next().await, Event::Message(1, number));
         }
-        one.settled().await;
-        other.settled().await;
+        one.wait_for_one_stream().await;
+        other.wait_for_one_stream().await;
     }
 }
 
@@ -219,7 +219,7 @@ async fn killed_node_is_unreachable_and_linked_again_after_its_restart() {
     drop(other);
     assert_eq!(one.next().await, Event::Unreachable(2));
     one.send(2, &1);
-    assert_eq!(one.next().await, Event::Unreachable(2), "nobody listens");
+    assert_eq!(one.next().await, Event::Unreachable(2), "the port is closed");
     let other = Node::start(identity);
     other.peers.add(one.peers.0.identity.me.clone());
     other.send(1, &2);
@@ -241,7 +241,7 @@ async fn last_messages_arrive_before_a_node_closes() {
 }
 
 #[tokio::test]
-async fn messages_on_their_way_arrive_although_their_link_is_removed() {
+async fn messages_in_flight_arrive_although_their_link_is_removed() {
     let (mut one, other) = pair(&0, &0).await;
     for number in 1..=1000 {
         other.send(1, &number);
@@ -256,7 +256,7 @@ async fn messages_on_their_way_arrive_although_their_link_is_removed() {
 async fn node_returns_at_a_new_address_while_its_old_link_is_silent() {
     let (mut one, other) = pair(&0, &0).await;
     // The only thread of the old process blocks until the end of the test.
-    let (_thaw, frozen) = std::sync::mpsc::channel::<()>();
+    let (_resume, frozen) = std::sync::mpsc::channel::<()>();
     let (freeze, is_frozen) = oneshot::channel();
     other.runtime.as_ref().unwrap().spawn(async move { (freeze.send(()), frozen.recv()) });
     is_frozen.await.unwrap();
@@ -272,12 +272,12 @@ async fn node_returns_at_a_new_address_while_its_old_link_is_silent() {
 #[tokio::test]
 async fn member_is_not_stopped_by_a_node_that_knows_another_with_its_id() {
     let (mut member, _) = pair(&0, &0).await;
-    let (namesake, _) = pair(&0, &0).await;
+    let (duplicate, _) = pair(&0, &0).await;
     let mut third: Node<i32> = Node::start(identity(3, &free_address()));
-    for node in [&namesake, &member] {
+    for node in [&duplicate, &member] {
         node.peers.add(third.peers.0.identity.me.clone());
     }
-    namesake.send(3, &1);
+    duplicate.send(3, &1);
     assert_eq!(third.next().await, Event::Message(1, 1));
     member.send(3, &2);
     while member.next().await != Event::Unreachable(3) {}
@@ -322,17 +322,17 @@ async fn long_and_deep_messages_do_not_break_the_link() {
     let longest = Nested::Text("x".repeat(MESSAGE_LIMIT - 100));
     assert!(one.send(2, &longest));
     assert!(other.next().await == Event::Message(1, longest));
-    assert!(!one.send(3, &text()), "nobody knows node 3");
+    assert!(!one.send(3, &text()), "node 3 is unknown");
 }
 
-/// Returns what node 1 says to a node that introduces itself like this.
+/// Returns the rejection that node 1 sends to a node with the changed identity.
 async fn rejection_of(node: &Node<u32>, change: impl FnOnce(&mut Identity)) -> Status {
     let mut identity = identity(3, "127.0.0.1:3");
     change(&mut identity);
-    let stranger: Peers<Puppet<u32>> =
-        Peers::with(Connector::new(None), Traffic::default(), identity, Inbox::new().0, ());
+    let unknown: Peers<Stub<u32>> =
+        Peers::from_parts(Connector::new(None), Traffic::default(), identity, Inbox::new().0, ());
     let mut request = Request::new(tokio_stream::empty());
-    attach(request.metadata_mut(), &stranger.introduction(NodeId(1), 1));
+    attach(request.metadata_mut(), &unknown.handshake(NodeId(1), 1));
     let address = &node.peers.0.identity.me.address;
     let channel = Connector::new(None).connect(address, Duration::from_secs(60)).await.unwrap();
     let link = PeerServiceClient::new(channel).link(request).await;
@@ -340,7 +340,7 @@ async fn rejection_of(node: &Node<u32>, change: impl FnOnce(&mut Identity)) -> S
 }
 
 #[tokio::test]
-async fn strangers_are_rejected_with_the_reason() {
+async fn unknown_peers_are_rejected_with_the_reason() {
     let (one, _other) = pair(&0_u32, &0_u32).await;
     one.peers.add(peer(4, "127.0.0.1:4"));
     for (reason, change) in [
@@ -363,13 +363,14 @@ async fn strangers_are_rejected_with_the_reason() {
 }
 
 #[tokio::test]
-async fn second_node_with_a_name_learns_that_it_must_stop() {
+async fn new_node_with_a_duplicate_name_is_rejected() {
     let (one, other) = pair(&0, &0).await;
     let address = free_address();
-    let twin: Node<i32> = Node::start(identity(2, &address));
-    twin.peers.add(one.peers.0.identity.me.clone());
-    twin.send(1, &1);
-    let reason = timeout(Duration::from_secs(60), twin.peers.rejected()).await.expect("in time");
+    let duplicate: Node<i32> = Node::start(identity(2, &address));
+    duplicate.peers.add(one.peers.0.identity.me.clone());
+    duplicate.send(1, &1);
+    let reason =
+        timeout(Duration::from_secs(60), duplicate.peers.rejected()).await.expect("in time");
     let reason = reason.to_string();
     for part in ["l2", &address, &other.peers.0.identity.me.address] {
         assert!(reason.contains(part), "{reason}");
@@ -392,7 +393,7 @@ async fn protocol_learns_that_an_address_belongs_to_another_node() {
     let (mut one, other) = pair(&0, &0).await;
     one.peers.add(peer(5, &other.peers.0.identity.me.address));
     one.send(5, &1);
-    assert_eq!(one.next().await, Event::Mistaken(5));
+    assert_eq!(one.next().await, Event::WrongNode(5));
     assert_eq!(one.next().await, Event::Unreachable(5));
 }
 
@@ -400,7 +401,7 @@ async fn protocol_learns_that_an_address_belongs_to_another_node() {
 async fn least_recently_used_link_is_replaced_at_the_limit() {
     let (inbox, _) = Inbox::new();
     let (connector, me) = (Connector::new(None), identity(0, "127.0.0.1:1"));
-    let peers: Peers<Puppet<u32>> = Peers::with(connector, Traffic::default(), me, inbox, ());
+    let peers: Peers<Stub<u32>> = Peers::from_parts(connector, Traffic::default(), me, inbox, ());
     let limit = LINKS_LIMIT as u64;
     for id in (1..=limit).chain([1, limit + 1]) {
         peers.add(peer(id, "127.0.0.1:1"));

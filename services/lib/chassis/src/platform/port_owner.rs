@@ -31,7 +31,7 @@ impl PortOwner {
 impl Display for PortOwner {
     fn fmt(&self, to: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Listener(Some(who)) => write!(to, " by {who}"),
+            Self::Listener(Some(process)) => write!(to, " by {process}"),
             Self::Listener(None) => Ok(()),
             Self::Connection => {
                 write!(to, " by a connection of this machine that is open or was just closed")
@@ -43,14 +43,15 @@ impl Display for PortOwner {
 /// Returns the process that has opened a socket, such as `process 4121 (raft-node)`.
 fn process(inode: &str) -> Option<String> {
     let socket = format!("socket:[{inode}]");
-    let holds = |pid: &u32| {
+    let has_socket = |pid: &u32| {
         let mut descriptors =
             fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         descriptors
             .any(|entry| fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == &*socket))
     };
     let entries = fs::read_dir("/proc").ok()?.flatten();
-    let pid = entries.filter_map(|it| it.file_name().to_str()?.parse::<u32>().ok()).find(holds)?;
+    let pid =
+        entries.filter_map(|it| it.file_name().to_str()?.parse::<u32>().ok()).find(has_socket)?;
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     Some(format!("process {pid} ({})", name.trim()))
 }

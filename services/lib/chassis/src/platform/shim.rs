@@ -1,8 +1,9 @@
-//! A small process between this one and a command that it runs. It ends the command with all
-//! processes that the command has started when this process dies, asks for it, or no longer renews
-//! the lease: also if this process is frozen.
+//! The shim: a small process that supervises a command for this one, like the shim of containerd.
 //!
-//! It is the same program, started with the argument `shim`. Orders and results are one JSON
+//! It kills the command and all its descendants when this process dies, requests a stop, or no
+//! longer renews the lease. The lease covers the case that this process is paused.
+//!
+//! It is the same program, started with the argument `shim`. Requests and results are one JSON
 //! object per line. Its standard output and error are those of the command.
 
 #[cfg(unix)]
@@ -29,13 +30,13 @@ pub(crate) const ARGUMENT: &str = "shim";
 /// How often the deadlines of a running command are checked. The clock may jump forwards while the
 /// machine sleeps, so one long sleep is not enough.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The most bytes of a piece of output: what a pipe holds.
+/// The maximum size of a chunk of output in bytes, which is the capacity of a pipe.
 pub const PIPE_BYTES: usize = 64 << 10;
 
-/// An order to the shim.
+/// A request to the shim.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Order {
-    /// Run a command. The shim answers with [`Ended`].
+pub enum ShimRequest {
+    /// Run a command. The shim responds with [`CommandExit`].
     Run(Launch),
     /// The command may run until this time of [`clock_ms`].
     Renew(u64),
@@ -43,7 +44,7 @@ pub enum Order {
     Stop,
 }
 
-/// A command to run. Its limits of memory and processes also hold for later commands of the
+/// A command to run. Its limits of memory and processes also apply to later commands of the
 /// shim.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Launch {
@@ -53,7 +54,7 @@ pub struct Launch {
     pub environment: BTreeMap<String, String>,
     /// The working directory, if it is not that of the shim.
     pub directory: Option<String>,
-    /// What the command reads from its standard input.
+    /// The standard input of the command.
     pub input: String,
     /// The command may run until this time of [`clock_ms`].
     pub lease_end: u64,
@@ -61,15 +62,15 @@ pub struct Launch {
     pub time_limit_ms: Option<u64>,
     /// Time between SIGTERM and SIGKILL, in milliseconds. Windows ends a command at once.
     pub grace_ms: u64,
-    /// The most memory of each process, in bytes.
+    /// The memory limit of each process, in bytes.
     pub memory: Option<u64>,
-    /// The most processes of this user.
+    /// The limit on the processes of this user.
     pub processes: Option<u64>,
 }
 
 /// How a command ended. None of its processes runs any more.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ended {
+pub struct CommandExit {
     /// The exit code, or 128 + N after signal N. As in a shell, it is 127 if there is no such
     /// program and 126 if it cannot be run.
     pub code: i32,
@@ -82,15 +83,15 @@ pub struct Ended {
 /// Why a command was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
-    /// [`Order::Stop`].
-    Order,
+    /// [`ShimRequest::Stop`].
+    StopRequest,
     /// The time limit.
     TimeLimit,
-    /// The lease was not renewed, or the process that gave the order is gone.
+    /// The lease was not renewed, or the process that started the shim has exited.
     Lease,
 }
 
-/// A piece of a command's output.
+/// A chunk of a command's output.
 #[derive(Debug)]
 pub struct Output {
     /// At most [`PIPE_BYTES`] bytes.
@@ -99,19 +100,19 @@ pub struct Output {
     pub is_error: bool,
 }
 
-/// News of a running command.
+/// An event of a running command.
 #[derive(Debug)]
 pub enum Event {
     /// It has written something.
     Output(Output),
     /// It has ended. [`Shim::remaining_output`] returns the rest of its output.
-    Ended(Ended),
+    CommandExit(CommandExit),
 }
 
 impl Event {
     /// Parses the shim's result. There is no line if the shim has died.
     fn from_result(line: Option<String>) -> io::Result<Self> {
-        Ok(Self::Ended(serde_json::from_str(&line.ok_or(ErrorKind::UnexpectedEof)?)?))
+        Ok(Self::CommandExit(serde_json::from_str(&line.ok_or(ErrorKind::UnexpectedEof)?)?))
     }
 }
 
@@ -138,21 +139,21 @@ impl Launch {
     }
 
     /// The result of the command, from its exit code or the reason why it did not start.
-    fn ended(&self, code: io::Result<i32>, stopped: Option<Cause>) -> Ended {
+    fn exit(&self, code: io::Result<i32>, stopped: Option<Cause>) -> CommandExit {
         let error = match code {
-            Ok(code) => return Ended { code, stopped, failure: None },
+            Ok(code) => return CommandExit { code, stopped, failure: None },
             Err(error) => error,
         };
         let program = self.arguments.first().map_or("", |program| program);
         let failure = match &self.directory {
-            // The operating system does not tell which of the two is missing.
+            // The operating system does not report which of the two is missing.
             Some(directory) if !fs::exists(directory).unwrap_or(false) => {
                 format!("cannot enter the directory {directory}: {error}")
             }
             _ => format!("cannot run {program}: {error}"),
         };
         let code = if error.kind() == ErrorKind::NotFound { 127 } else { 126 };
-        Ended { code, stopped, failure: Some(failure) }
+        CommandExit { code, stopped, failure: Some(failure) }
     }
 }
 

@@ -36,7 +36,7 @@ impl StopSignals {
         })
     }
 
-    /// Listens for the end of the terminal too. A process that does not can ignore it (`nohup`).
+    /// Listens for SIGHUP too. Without this, `nohup` can make the process ignore it.
     pub fn with_hang_up(self) -> io::Result<Self> {
         Ok(Self { hang_up: Some(signal(SignalKind::hangup())?), ..self })
     }
@@ -58,7 +58,7 @@ impl StopSignals {
     }
 }
 
-/// Keeps the keys and the end of this terminal from a new process.
+/// Shields a new process from the signals of this terminal, such as Ctrl-C and hang-up.
 pub fn detach_from_terminal(command: &mut Command) {
     command.process_group(0);
 }
@@ -92,7 +92,7 @@ pub fn exit_signal(status: ExitStatus) -> Option<i32> {
 /// shells allow only 1,024 by default.
 pub fn raise_file_limit() {
     let mut limit = getrlimit(Resource::Nofile);
-    // macOS reports no maximum, but older versions refuse more than OPEN_MAX.
+    // macOS reports no maximum, but older versions reject more than OPEN_MAX.
     limit.current = limit.maximum.or(limit.current.map(|current| current.max(10_240)));
     // If this fails, the old limit remains and the acceptor handles the errors.
     let _ = setrlimit(Resource::Nofile, limit);
@@ -109,7 +109,7 @@ pub fn add_address_command(address: &str) -> String {
     }
 }
 
-/// Keeps a port from outgoing connections of other processes. A server can still listen on it.
+/// Prevents outgoing connections from taking this port. A server can still listen on it.
 ///
 /// # Errors
 ///
@@ -134,12 +134,12 @@ pub fn is_own(file: &Metadata) -> bool {
     file.uid() == getuid().as_raw()
 }
 
-/// Keeps other users out of a folder.
-pub fn make_private(folder: &Path) -> io::Result<()> {
-    std::fs::set_permissions(folder, std::os::unix::fs::PermissionsExt::from_mode(0o700))
+/// Keeps other users out of a directory.
+pub fn make_private(directory: &Path) -> io::Result<()> {
+    std::fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))
 }
 
-/// Opens a folder. Syncing it makes the names of its files durable.
+/// Opens a directory. Syncing it makes the names of its files durable.
 pub fn open_directory(path: &Path) -> io::Result<File> {
     File::open(path)
 }
@@ -149,8 +149,8 @@ pub fn replace_file(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)
 }
 
-/// Opens no link, and does not wait for a pipe.
-pub fn refuse_links(options: &mut OpenOptions) -> &mut OpenOptions {
+/// Does not follow a symbolic link, and does not block on a named pipe.
+pub fn no_follow(options: &mut OpenOptions) -> &mut OpenOptions {
     options.custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32)
 }
 

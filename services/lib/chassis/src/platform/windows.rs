@@ -23,7 +23,7 @@ use super::{Signal, StopSignal};
 pub(super) const KILLED: i32 = 137;
 /// The process has a console of its own, which has no window.
 const CREATE_NO_WINDOW: u32 = 0x0800_0000;
-/// Needed to open a folder.
+/// Needed to open a directory.
 const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
 /// Opens a link instead of its target.
 const FILE_FLAG_OPEN_REPARSE_POINT: u32 = 0x0020_0000;
@@ -68,7 +68,7 @@ impl StopSignals {
     }
 }
 
-/// Keeps the keys and the end of this terminal from a new process.
+/// Shields a new process from the signals of this terminal, such as Ctrl-C and hang-up.
 pub fn detach_from_terminal(command: &mut Command) {
     command.creation_flags(CREATE_NO_WINDOW);
 }
@@ -137,30 +137,30 @@ pub fn reserve_port(_: SocketAddr) -> io::Result<TcpSocket> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// Returns the same for all users, because each has a temporary folder of their own.
+/// Returns the same for all users, because each has a temporary directory of their own.
 pub fn user() -> String {
     "user".to_owned()
 }
 
-/// Each user has a temporary folder of their own.
+/// Each user has a temporary directory of their own.
 pub fn is_own(_: &Metadata) -> bool {
     true
 }
 
-/// Changes nothing: a folder inherits the rights of its parent, which are private in a user's
+/// Changes nothing: a directory inherits the rights of its parent, which are private in a user's
 /// profile.
 pub fn make_private(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a folder. Syncing it makes the names of its files durable.
+/// Opens a directory. Syncing it makes the names of its files durable.
 pub fn open_directory(path: &Path) -> io::Result<File> {
-    // Only a folder that is open for writing can be synced.
+    // Only a directory that is open for writing can be synced.
     let mut options = OpenOptions::new();
     options.read(true).write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path)
 }
 
-/// Renames a file over another one. Windows may refuse while a reader or a virus scanner has one of
+/// Renames a file over another one. That may fail while a reader or a virus scanner has one of
 /// them open, so this retries for two seconds.
 #[expect(clippy::disallowed_methods, reason = "Windows does not report when a file is closed")]
 pub fn replace_file(from: &Path, to: &Path) -> io::Result<()> {
@@ -177,8 +177,8 @@ pub fn replace_file(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
-/// Opens no link, and does not wait for a pipe.
-pub fn refuse_links(options: &mut OpenOptions) -> &mut OpenOptions {
+/// Does not follow a symbolic link, and does not block on a named pipe.
+pub fn no_follow(options: &mut OpenOptions) -> &mut OpenOptions {
     options.custom_flags(FILE_FLAG_OPEN_REPARSE_POINT)
 }
 
@@ -187,7 +187,7 @@ pub fn file_mode(file: &Metadata) -> u32 {
     if file.is_dir() { 0o755 } else { 0o644 }
 }
 
-/// Changes nothing: here a file has the permissions of its folder.
+/// Changes nothing: here a file has the permissions of its directory.
 pub fn set_file_mode(_: &File, _: u32) -> io::Result<()> {
     Ok(())
 }
@@ -229,7 +229,7 @@ pub fn write_vectored_at(file: &File, buffers: &[IoSlice<'_>], offset: u64) -> i
     Ok(length)
 }
 
-/// Bytes that can be written to the disk of this folder.
+/// Bytes that can be written to the disk of this directory.
 pub fn free_space(path: &Path) -> io::Result<u64> {
     let mut free = 0;
     winsafe::GetDiskFreeSpaceEx(Some(&path.to_string_lossy()), Some(&mut free), None, None)
@@ -270,7 +270,7 @@ impl FileExt for File {
     }
 }
 
-/// Permissions of files. Here a file has those of its folder.
+/// Permissions of files. Here a file has those of its directory.
 pub trait OpenOptionsExt {
     /// Changes nothing.
     fn mode(&mut self, mode: u32) -> &mut Self;
@@ -282,7 +282,7 @@ impl OpenOptionsExt for OpenOptions {
     }
 }
 
-/// Permissions of folders, like [`OpenOptionsExt`].
+/// Permissions of directories, like [`OpenOptionsExt`].
 pub trait DirBuilderExt {
     /// Changes nothing.
     fn mode(&mut self, mode: u32) -> &mut Self;

@@ -1,5 +1,5 @@
-//! What the course's programs for the token ring, gossip and multicast share: a file of machines,
-//! questions in the terminal, and random words.
+//! The interface that the course document (`docs/origin.md`) specifies for the token ring, gossip
+//! and multicast: a file of machines, prompts in the terminal, and a generator of random words.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -107,7 +107,7 @@ impl Prompt {
         }
     }
 
-    /// Prints a question, and returns the answer.
+    /// Prints a prompt, and returns the line that the user types.
     ///
     /// # Errors
     ///
@@ -115,8 +115,8 @@ impl Prompt {
     pub async fn ask(&mut self, question: &str) -> anyhow::Result<String> {
         // The output may be closed.
         let _ = write!(io::stdout(), "{question}: ").and_then(|()| io::stdout().flush());
-        let unanswered = || format!("no answer to {question:?}; type it, or see `--help`");
-        self.line().await.with_context(unanswered)
+        let no_input = || format!("no input for {question:?}; type it, or see `--help`");
+        self.line().await.with_context(no_input)
     }
 
     /// Lists the machines, and asks for one of them.
@@ -130,7 +130,7 @@ impl Prompt {
     }
 }
 
-/// Random words as a Poisson process: the pauses are exponentially distributed.
+/// Random words as a Poisson process: the intervals are exponentially distributed.
 #[derive(Debug)]
 pub struct Words {
     words: Vec<String>,
@@ -139,7 +139,7 @@ pub struct Words {
 }
 
 impl Words {
-    /// Takes the words from `words.txt` if it exists. `mean` is the mean pause.
+    /// Takes the words from `words.txt` if it exists. `mean` is the mean interval.
     ///
     /// # Errors
     ///
@@ -150,7 +150,7 @@ impl Words {
             Err(error) if error.kind() == io::ErrorKind::NotFound => DEFAULT_WORDS.to_owned(),
             Err(error) => bail!("{WORDS_FILE}: {error}; repair or remove it"),
         };
-        // The course's file begins with the number of words.
+        // The legacy file begins with the number of words.
         let words = text.split_whitespace().skip_while(|word| word.parse::<u64>().is_ok());
         let words = words.map(str::to_owned).collect::<Vec<_>>();
         ensure!(!words.is_empty(), "{WORDS_FILE}: there is no word; write one per line");

@@ -18,7 +18,7 @@ pub struct Variable {
     /// The default as a user would write it. Empty if there is none.
     pub default: &'static str,
     /// The description, with the unit.
-    pub meaning: &'static str,
+    pub description: &'static str,
 }
 
 /// A group of settings with a common prefix.
@@ -35,14 +35,14 @@ macro_rules! settings {
     (
         $(#[$outer:meta])*
         $visibility:vis struct $name:ident from $prefix:literal {
-            $( $(#[doc = $meaning:literal])+ $field:ident: $type:ty = $default:literal, )*
+            $( $(#[doc = $description:literal])+ $field:ident: $type:ty = $default:literal, )*
         }
     ) => {
         $(#[$outer])*
         #[derive(Clone, Debug, serde::Deserialize)]
         #[serde(deny_unknown_fields)]
         $visibility struct $name {
-            $( $(#[doc = $meaning])+ pub $field: $type, )*
+            $( $(#[doc = $description])+ pub $field: $type, )*
         }
 
         impl $crate::Settings for $name {
@@ -51,7 +51,7 @@ macro_rules! settings {
                 $( $crate::Variable {
                     field: stringify!($field),
                     default: $default,
-                    meaning: concat!($($meaning),+),
+                    description: concat!($($description),+),
                 }, )*
             ];
         }
@@ -86,7 +86,7 @@ settings! {
         /// Address and port to listen on, instead of the role's own.
         listen: Option<String> = "",
         /// `on` listens on all interfaces, for a container in several networks. The process still
-        /// exits when its own address has vanished.
+        /// exits when no interface has its own address any more.
         all_interfaces: Switch = "off",
         /// The log level, or a filter such as `info,overlay=debug`.
         log: String = "info",
@@ -94,18 +94,18 @@ settings! {
         log_format: LogFormat = "auto",
         /// Worker threads; 1 is fastest if processes share the cores.
         threads: usize = "1",
-        /// Folder with `tls.crt`, `tls.key` and `ca.crt`. If set, every connection uses mutual TLS
-        /// with certificates of this authority. Changed files are reloaded.
+        /// Directory with `tls.crt`, `tls.key` and `ca.crt`. If set, every connection uses mutual
+        /// TLS with certificates of this authority. Changed files are reloaded.
         tls_dir: Option<String> = "",
         /// `on` accepts clear text beside TLS, so that a running system can change to TLS and back
         /// one process at a time.
         tls_optional: Switch = "off",
-        /// `on` serves `ensemble.faults.v1.FaultService`, which lets everybody who can reach the
+        /// `on` serves `ensemble.faults.v1.FaultService`, which lets anyone who can reach the
         /// port inject faults. `ensemble up` turns it on for processes on loopback.
         faults: Switch = "off",
         /// Time for open requests to finish at shutdown, in milliseconds.
         grace_ms: u64 = "5000",
-        /// The most concurrent connections; more wait to be accepted.
+        /// The maximum number of concurrent connections; more wait to be accepted.
         connections: usize = "4096",
         /// `on` stops the process when standard input closes, which means that the parent exited.
         exit_with_parent: Switch = "off",
@@ -191,12 +191,12 @@ impl Environment {
 /// Starts the error with the variable. envy returns `REASON while parsing value 'X' provided by
 /// FIELD`, or, for an enum, only `unknown variant `X`, expected …`.
 fn malformed(prefix: &str, reason: &str, values: &BTreeMap<String, String>) -> anyhow::Error {
-    if let Some((why, rest)) = reason.split_once(" while parsing value ")
+    if let Some((cause, rest)) = reason.split_once(" while parsing value ")
         && let Some((value, field)) = rest.rsplit_once(" provided by ")
     {
         let field = field.trim_start_matches(prefix).to_uppercase();
         return anyhow::anyhow!(
-            "{prefix}{field}={}: {why}; see `--help`",
+            "{prefix}{field}={}: {cause}; see `--help`",
             value.trim_matches('\'')
         );
     }
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_address_error_says_what_it_is_for() {
+    fn malformed_address_error_names_its_purpose() {
         assert_eq!(resolve("127.0.0.1:7", "node 1").unwrap().port(), 7);
         for address in ["", "127.0.0.1", "127.0.0.1:65536"] {
             let error = format!("{:#}", resolve(address, "node 1").unwrap_err());

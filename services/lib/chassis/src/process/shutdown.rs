@@ -1,4 +1,4 @@
-//! Shutdown on a signal, or at the end of standard input for a process that is tied to its parent.
+//! Shutdown on a signal, or at the end of standard input with `ENSEMBLE_EXIT_WITH_PARENT=on`.
 //! A second signal ends the process immediately.
 
 use std::io::Read as _;
@@ -50,7 +50,7 @@ impl Shutdown {
         if exit_with_parent {
             // This is a thread because a task that reads standard input would block the end of the
             // runtime.
-            thread::Builder::new().name("tied".into()).spawn(move || {
+            thread::Builder::new().name("parent-watch".into()).spawn(move || {
                 let mut stdin = io::stdin().lock();
                 let mut buffer = [0; 64];
                 while !matches!(stdin.read(&mut buffer), Ok(0) | Err(_)) {}

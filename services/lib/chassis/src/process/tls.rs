@@ -1,4 +1,4 @@
-//! Mutual TLS with certificates from a folder. Changed files are reloaded.
+//! Mutual TLS with certificates from a directory. Changed files are reloaded.
 
 use std::fmt::{self, Debug};
 use std::path::{Path, PathBuf};
@@ -18,12 +18,12 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// The certificate and key of a process, and the shared certificate authority. Clones share them.
 #[derive(Clone)]
 pub struct Tls {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Whether clear text is used with processes that do not support TLS.
     pub(crate) optional: bool,
     configs: Arc<RwLock<Configs>>,
     /// Modification times of the files that were read first.
-    read: [Option<SystemTime>; 3],
+    modified_at: [Option<SystemTime>; 3],
 }
 
 #[derive(Clone)]
@@ -36,55 +36,55 @@ struct Configs {
 
 impl Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tls").field("folder", &self.folder).finish_non_exhaustive()
+        f.debug_struct("Tls").field("directory", &self.directory).finish_non_exhaustive()
     }
 }
 
 impl Tls {
-    /// Reads `tls.crt`, `tls.key` and `ca.crt` from a folder.
+    /// Reads `tls.crt`, `tls.key` and `ca.crt` from a directory.
     ///
     /// # Errors
     ///
     /// A file is missing, empty or malformed.
-    pub fn read(folder: &Path) -> anyhow::Result<Self> {
-        let read = modified(folder);
-        let configs = read_configs(folder)?;
+    pub fn read(directory: &Path) -> anyhow::Result<Self> {
+        let modified_at = modified(directory);
+        let configs = read_configs(directory)?;
         let configs = Arc::new(RwLock::new(configs));
-        Ok(Self { folder: folder.into(), optional: false, configs, read })
+        Ok(Self { directory: directory.into(), optional: false, configs, modified_at })
     }
 
     /// Returns the current configuration for incoming connections.
     pub(crate) fn server(&self) -> Arc<ServerConfig> {
-        self.configs.read().expect("no writer panics").server.clone()
+        self.configs.read().expect("not poisoned").server.clone()
     }
 
-    /// Returns the current configuration for a port that everybody may use, such as browsers. A
+    /// Returns the current configuration for a port that any client may use, such as a browser. A
     /// client certificate is optional, but must be valid.
-    pub fn open_server(&self) -> Arc<ServerConfig> {
-        self.configs.read().expect("no writer panics").without_certificate.clone()
+    pub fn public_server(&self) -> Arc<ServerConfig> {
+        self.configs.read().expect("not poisoned").without_certificate.clone()
     }
 
     /// Returns the current configuration for outgoing connections.
     pub fn client(&self) -> Arc<ClientConfig> {
-        self.configs.read().expect("no writer panics").client.clone()
+        self.configs.read().expect("not poisoned").client.clone()
     }
 
     /// Reloads the files whenever one of them changes. If that fails, the old certificates remain
     /// in use. Open connections are not affected.
     pub(crate) async fn reload_on_change(self) {
-        let mut seen = self.read;
+        let mut seen = self.modified_at;
         let mut interval = tokio::time::interval(RELOAD_INTERVAL);
         loop {
             interval.tick().await;
-            let found = modified(&self.folder);
+            let found = modified(&self.directory);
             if found == seen {
                 continue;
             }
-            match read_configs(&self.folder) {
+            match read_configs(&self.directory) {
                 Ok(configs) => {
-                    *self.configs.write().expect("no writer panics") = configs;
+                    *self.configs.write().expect("not poisoned") = configs;
                     seen = found;
-                    info!(folder = %self.folder.display(), "certificates reloaded");
+                    info!(directory = %self.directory.display(), "certificates reloaded");
                 }
                 // The files may be half written, so the next tick tries again.
                 Err(reason) => {
@@ -98,32 +98,33 @@ impl Tls {
     }
 }
 
-fn modified(folder: &Path) -> [Option<SystemTime>; 3] {
-    let time = |name| fs::metadata(folder.join(name)).and_then(|data| data.modified()).ok();
+fn modified(directory: &Path) -> [Option<SystemTime>; 3] {
+    let time = |name| fs::metadata(directory.join(name)).and_then(|data| data.modified()).ok();
     ["tls.crt", "tls.key", "ca.crt"].map(time)
 }
 
-fn read_configs(folder: &Path) -> anyhow::Result<Configs> {
+fn read_configs(directory: &Path) -> anyhow::Result<Configs> {
     // This fails if a provider is already installed, which is always the same one.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let chain = certificates(&folder.join("tls.crt"))?;
-    let path = folder.join("tls.key");
+    let chain = certificates(&directory.join("tls.crt"))?;
+    let path = directory.join("tls.key");
     let pem = read(&path)?;
     let key = PrivateKeyDer::from_pem_slice(&pem)
         .map_err(|error| anyhow::anyhow!("{}: not a private key: {error}", path.display()))?;
     let mut roots = RootCertStore::empty();
-    for authority in certificates(&folder.join("ca.crt"))? {
-        let path = folder.join("ca.crt");
+    for authority in certificates(&directory.join("ca.crt"))? {
+        let path = directory.join("ca.crt");
         roots.add(authority).with_context(|| format!("{}: not an authority", path.display()))?;
     }
     let roots = Arc::new(roots);
     let verified = WebPkiClientVerifier::builder(roots.clone());
     let optional = verified.clone().allow_unauthenticated();
     let [verified, optional] = [verified.build(), optional.build()].map(|verifier| {
-        verifier
-            .with_context(|| format!("{}: ca.crt contains no usable authority", folder.display()))
+        verifier.with_context(|| {
+            format!("{}: ca.crt contains no usable authority", directory.display())
+        })
     });
-    let mismatch = || format!("{}: tls.key does not belong to tls.crt", folder.display());
+    let mismatch = || format!("{}: tls.key does not belong to tls.crt", directory.display());
     let server = |verifier| -> anyhow::Result<Arc<ServerConfig>> {
         let mut server = ServerConfig::builder()
             .with_client_cert_verifier(verifier)

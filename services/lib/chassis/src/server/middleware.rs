@@ -20,13 +20,14 @@ use tonic::{Code, Status};
 use tower::ServiceExt as _;
 
 use crate::server::body_limits::{BufferedBytes, LimitedBody};
-use crate::server::services::time_left_in_headers;
+use crate::server::deadline::time_left_in_headers;
 use crate::telemetry::{Span, Telemetry, names};
 
 /// Handlers that check the deadline themselves return a more specific error, so they get this much
 /// more time.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(100);
 
+/// The state that all calls of a process share.
 pub(crate) struct Calls {
     /// By `package.Service/Method`.
     known: BTreeMap<Arc<str>, MethodKind>,
@@ -40,7 +41,7 @@ pub(crate) struct Calls {
 #[derive(Clone, Copy, Debug)]
 struct MethodKind {
     /// Whether the client sends a stream.
-    streams: bool,
+    is_streaming: bool,
     /// Whether each call is a span: unary calls, except those of [`UNTRACED_SERVICES`].
     traced: bool,
 }
@@ -73,9 +74,12 @@ impl Calls {
                     };
                     let untraced = UNTRACED_SERVICES.contains(&&*name);
                     known.extend(service.method.iter().map(|method| {
-                        let streams = method.client_streaming();
-                        let traced = !untraced && !streams && !method.server_streaming();
-                        (format!("{name}/{}", method.name()).into(), MethodKind { streams, traced })
+                        let is_streaming = method.client_streaming();
+                        let traced = !untraced && !is_streaming && !method.server_streaming();
+                        (
+                            format!("{name}/{}", method.name()).into(),
+                            MethodKind { is_streaming, traced },
+                        )
                     }));
                 }
             }
@@ -97,7 +101,7 @@ impl Calls {
     /// Unknown methods share one label, because the number of labels must be bounded.
     pub(crate) fn begin(self: &Arc<Self>, path: &str) -> Call {
         let known = self.known.get_key_value(path.trim_start_matches('/'));
-        let unknown = MethodKind { streams: false, traced: false };
+        let unknown = MethodKind { is_streaming: false, traced: false };
         let (method, kind) = known.unwrap_or((&self.other, &unknown));
         Call {
             calls: self.clone(),
@@ -111,7 +115,7 @@ impl Calls {
 }
 
 impl Call {
-    pub(crate) async fn answer(
+    pub(crate) async fn handle(
         mut self,
         router: Router,
         request: Request<Incoming>,
@@ -122,18 +126,19 @@ impl Call {
             let parent = Span::from_headers(request.headers());
             self.span = telemetry.span(&self.method, SpanKind::Server, parent);
         }
-        let request = request.map(|body| match self.kind.streams {
+        let request = request.map(|body| match self.kind.is_streaming {
             true => Body::new(body),
             false => Body::new(LimitedBody::new(body, self.calls.buffered.clone())),
         });
-        let answering = self.span.scope(router.oneshot(request));
+        let handling = self.span.scope(router.oneshot(request));
         let response = match deadline {
-            None => answering.await,
+            None => handling.await,
             Some(left) => {
-                let late = || Status::deadline_exceeded("the deadline of the request has passed");
-                tokio::time::timeout(left + DEADLINE_MARGIN, answering)
+                let expired =
+                    || Status::deadline_exceeded("the deadline of the request has passed");
+                tokio::time::timeout(left + DEADLINE_MARGIN, handling)
                     .await
-                    .unwrap_or_else(|_| Ok(late().into_http()))
+                    .unwrap_or_else(|_| Ok(expired().into_http()))
             }
         };
         self.record_response(response.unwrap_or_else(|error| match error {}))
@@ -184,7 +189,9 @@ impl Call {
         self.calls.duration.record(self.started.elapsed().as_secs_f64(), &attributes);
         let span = std::mem::take(&mut self.span);
         if !span.is_none() {
-            attributes.into_iter().for_each(|KeyValue { key, value, .. }| span.note(key, value));
+            attributes
+                .into_iter()
+                .for_each(|KeyValue { key, value, .. }| span.set_attribute(key, value));
         }
     }
 }

@@ -6,41 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::ensemble::observe::v1::observe_service_server::ObserveService;
-use proto::ensemble::observe::v1::watch_response::Seen;
-use proto::ensemble::observe::v1::{LogLevel, Traffic as Sent, WatchRequest, WatchResponse};
+use proto::ensemble::observe::v1::watch_response::Payload;
+use proto::ensemble::observe::v1::{
+    LogLevel, Traffic as TrafficReport, WatchRequest, WatchResponse,
+};
+use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::telemetry::logs::{LogSubscription, Logs};
-use crate::{Shutdown, Traffic};
+use crate::telemetry::log_stream::{LogSubscription, Logs};
+use crate::{Events, Shutdown, Traffic};
 
-/// Events buffered for a slow watcher before it misses some.
-const EVENT_LIMIT: usize = 1024;
 /// Responses buffered for each watcher.
 const RESPONSE_LIMIT: usize = 16;
 const WATCHER_LIMIT: usize = 64;
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Publishes notable events.
-#[derive(Clone, Debug)]
-pub struct Events(broadcast::Sender<Arc<str>>);
-
-impl Default for Events {
-    fn default() -> Self {
-        Self(broadcast::Sender::new(EVENT_LIMIT))
-    }
-}
-
-impl Events {
-    /// Sends an event to all watchers and to the log.
-    pub fn tell(&self, event: &str) {
-        tracing::info!(target: "event", "{event}");
-        // This fails if there are no watchers.
-        let _ = self.0.send(event.into());
-    }
-}
 
 /// Returns the view of a process as JSON, or `None` if the process is ending.
 pub(crate) type ViewRequest =
@@ -74,14 +56,14 @@ impl ObserveService for Observer {
             let reason = format!("interval_ms = {interval}: use at most 60,000");
             return Err(Status::invalid_argument(reason));
         }
-        let least = LogLevel::try_from(logs)
+        let min_level = LogLevel::try_from(logs)
             .map_err(|_| Status::invalid_argument(format!("logs = {logs}: no such level")))?;
-        if self.events.0.receiver_count() >= WATCHER_LIMIT {
+        if self.events.subscriber_count() >= WATCHER_LIMIT {
             let reason = format!("there are already {WATCHER_LIMIT} watchers; close one");
             return Err(Status::resource_exhausted(reason));
         }
         let (responses, receiver) = mpsc::channel(RESPONSE_LIMIT);
-        let watcher = self.watcher(traffic, least, responses);
+        let watcher = self.watcher(traffic, min_level, responses);
         let mut shutdown = self.shutdown.clone();
         tokio::spawn(async move {
             tokio::select! {
@@ -94,15 +76,15 @@ impl ObserveService for Observer {
 }
 
 impl Observer {
-    fn watcher(&self, traffic: bool, least: LogLevel, responses: Responses) -> Watcher {
+    fn watcher(&self, traffic: bool, min_level: LogLevel, responses: Responses) -> Watcher {
         Watcher {
             observer: self.clone(),
-            events: self.events.0.subscribe(),
+            events: self.events.subscribe(),
             traffic: traffic.then(|| self.traffic.clone()),
-            logs: (least != LogLevel::Unspecified).then(|| self.logs.watch(least)),
+            logs: (min_level != LogLevel::Unspecified).then(|| self.logs.watch(min_level)),
             last_ready: None,
             last_view: None,
-            sent: Sent::default(),
+            sent: TrafficReport::default(),
             responses,
         }
     }
@@ -122,7 +104,7 @@ struct Watcher {
     /// The last view that was sent.
     last_view: Option<serde_json::Value>,
     /// The last traffic that was sent.
-    sent: Sent,
+    sent: TrafficReport,
     responses: Responses,
 }
 
@@ -137,13 +119,13 @@ impl Watcher {
         let [mut view_ticks, mut ready_ticks, mut traffic_ticks] = ticks;
         let has_readiness = !self.observer.ready.is_empty();
         loop {
-            let seen = tokio::select! {
+            let payload = tokio::select! {
                 biased;
                 () = self.responses.closed() => return,
                 event = self.events.recv() => match event {
-                    Ok(event) => Some(Seen::Event(event.to_string())),
-                    Err(broadcast::error::RecvError::Lagged(missed)) => Some(Seen::Missed(missed)),
-                    Err(broadcast::error::RecvError::Closed) => return,
+                    Ok(event) => Some(Payload::Event(event.to_string())),
+                    Err(RecvError::Lagged(missed)) => Some(Payload::Missed(missed)),
+                    Err(RecvError::Closed) => return,
                 },
                 _ = view_ticks.tick() => {
                     let Some(view) = (self.observer.request_view)().await else { return };
@@ -158,36 +140,36 @@ impl Watcher {
                 role: (*role).into(),
                 node: node.clone(),
                 since_start_us: started.elapsed().as_micros() as u64,
-                seen,
+                payload,
             };
-            if response.seen.is_some() && self.responses.send(Ok(response)).await.is_err() {
+            if response.payload.is_some() && self.responses.send(Ok(response)).await.is_err() {
                 return;
             }
         }
     }
 
-    fn changed_view(&mut self, view: serde_json::Value) -> Option<Seen> {
+    fn changed_view(&mut self, view: serde_json::Value) -> Option<Payload> {
         let changed = self.last_view.as_ref() != Some(&view);
-        changed.then(|| Seen::View(self.last_view.insert(view).to_string()))
+        changed.then(|| Payload::View(self.last_view.insert(view).to_string()))
     }
 
     /// Returns whether all services are ready if this has changed.
-    fn changed_readiness(&mut self) -> Option<Seen> {
+    fn changed_readiness(&mut self) -> Option<Payload> {
         let ready = self.observer.ready.iter().all(|ready| *ready.borrow());
-        (self.last_ready.replace(ready) != Some(ready)).then_some(Seen::Ready(ready))
+        (self.last_ready.replace(ready) != Some(ready)).then_some(Payload::Ready(ready))
     }
 
-    fn changed_traffic(&mut self) -> Option<Seen> {
-        let sent = Sent { sent: self.traffic.as_ref()?.sent().into_iter().collect() };
+    fn changed_traffic(&mut self) -> Option<Payload> {
+        let sent = TrafficReport { sent: self.traffic.as_ref()?.sent().into_iter().collect() };
         if self.sent == sent {
             return None;
         }
         self.sent = sent.clone();
-        Some(Seen::Traffic(sent))
+        Some(Payload::Traffic(sent))
     }
 }
 
-async fn next_log_line(logs: &mut Option<LogSubscription>) -> Seen {
+async fn next_log_line(logs: &mut Option<LogSubscription>) -> Payload {
     match logs {
         Some(logs) => logs.next().await,
         None => std::future::pending().await,
@@ -210,7 +192,7 @@ mod tests {
             events: Events::default(),
             traffic: Traffic::default(),
             logs: Logs::default(),
-            request_view: Arc::new(|| Box::pin(async { Some(json!({ "calm": true })) })),
+            request_view: Arc::new(|| Box::pin(async { Some(json!({ "idle": true })) })),
             ready: Vec::new(),
             shutdown: Shutdown::default(),
         }
@@ -223,11 +205,11 @@ mod tests {
         observer.watch(Request::new(request)).await.map(Response::into_inner)
     }
 
-    async fn seen(stream: &mut ReceiverStream<Result<WatchResponse, Status>>) -> Seen {
+    async fn next_payload(stream: &mut ReceiverStream<Result<WatchResponse, Status>>) -> Payload {
         let next = tokio::time::timeout(Duration::from_secs(60), stream.next());
-        let next = next.await.expect("in time").expect("it goes on").expect("an answer");
+        let next = next.await.expect("in time").expect("the stream is open").expect("a response");
         assert_eq!((&*next.role, &*next.node), ("test-node", "A"));
-        next.seen.expect("nothing else is known")
+        next.payload.expect("a payload")
     }
 
     #[tokio::test]
@@ -237,7 +219,8 @@ mod tests {
         let mut watcher = observer.watcher(true, LogLevel::Unspecified, responses);
         assert_eq!(watcher.changed_traffic(), None, "there are no peers");
         let counter = observer.traffic.to("B");
-        let sent = |count| Some(Seen::Traffic(Sent { sent: [("B".into(), count)].into() }));
+        let sent =
+            |count| Some(Payload::Traffic(TrafficReport { sent: [("B".into(), count)].into() }));
         assert_eq!(watcher.changed_traffic(), sent(0));
         assert_eq!(watcher.changed_traffic(), None);
         counter.count();
@@ -255,12 +238,12 @@ mod tests {
         let ready = [&one, &other].map(watch::Sender::subscribe).into();
         let observer = Observer { ready, ..observer() };
         let mut with_option = watch(&observer, WatchRequest::default()).await.unwrap();
-        assert!(matches!(seen(&mut with_option).await, Seen::View(_)));
-        assert_eq!(seen(&mut with_option).await, Seen::Ready(false));
+        assert!(matches!(next_payload(&mut with_option).await, Payload::View(_)));
+        assert_eq!(next_payload(&mut with_option).await, Payload::Ready(false));
         one.send_replace(true);
-        assert_eq!(seen(&mut with_option).await, Seen::Ready(true));
+        assert_eq!(next_payload(&mut with_option).await, Payload::Ready(true));
         other.send_replace(false);
-        assert_eq!(seen(&mut with_option).await, Seen::Ready(false));
+        assert_eq!(next_payload(&mut with_option).await, Payload::Ready(false));
     }
 
     #[tokio::test]
@@ -271,25 +254,27 @@ mod tests {
             watch(&observer, WatchRequest { logs, ..WatchRequest::default() }).await.unwrap();
         let mut without_option = watch(&observer, WatchRequest::default()).await.unwrap();
         for stream in [&mut with_option, &mut without_option] {
-            assert!(matches!(seen(stream).await, Seen::View(_)));
+            assert!(matches!(next_payload(stream).await, Payload::View(_)));
         }
         let log = tracing_subscriber::registry().with(observer.logs.clone());
         tracing::subscriber::with_default(log, || tracing::warn!(reason = "x", "it broke"));
-        let Seen::Log(line) = seen(&mut with_option).await else { panic!("a line is next") };
+        let Payload::Log(line) = next_payload(&mut with_option).await else {
+            panic!("a line is next")
+        };
         assert_eq!((line.level(), &*line.message), (LogLevel::Warn, "it broke"));
-        observer.events.tell("it goes on");
-        assert_eq!(seen(&mut without_option).await, Seen::Event("it goes on".into()));
+        observer.events.publish("it goes on");
+        assert_eq!(next_payload(&mut without_option).await, Payload::Event("it goes on".into()));
     }
 
     #[tokio::test]
     async fn invalid_requests_are_rejected() {
         let observer = observer();
-        for (request, said) in [
+        for (request, expected) in [
             (WatchRequest { interval_ms: Some(60_001), ..WatchRequest::default() }, "60,000"),
             (WatchRequest { logs: 9, ..WatchRequest::default() }, "logs = 9: no such level"),
         ] {
             let status = watch(&observer, request).await.unwrap_err();
-            assert!(status.message().contains(said), "{status:?}");
+            assert!(status.message().contains(expected), "{status:?}");
         }
     }
 }

@@ -2,19 +2,18 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::time::Duration;
 
+use anyhow::Context as _;
 use axum::Router;
 use axum::response::IntoResponse;
 use http::Request;
 use tokio::sync::watch;
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
 use tonic::service::Routes;
 use tower::Service;
 
-use crate::server::listener::grpc_methods;
+use crate::server::routes::grpc_methods;
 
 /// The services that a role offers.
 #[derive(Clone, Default)]
@@ -104,56 +103,16 @@ impl Services {
     }
 }
 
-const TIMEOUT: &str = "grpc-timeout";
-/// Longer values of `grpc-timeout` are reduced to this.
-const DEADLINE_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Reads the `grpc-timeout` of a call. Returns `None` if it is absent or malformed.
-pub fn time_left(metadata: &MetadataMap) -> Option<Duration> {
-    parse(metadata.get(TIMEOUT)?.to_str().ok()?)
-}
-
-pub(crate) fn time_left_in_headers(headers: &http::HeaderMap) -> Option<Duration> {
-    parse(headers.get(TIMEOUT)?.to_str().ok()?)
-}
-
-fn parse(text: &str) -> Option<Duration> {
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let value: u64 = digits.parse().ok()?;
-    let time = match unit {
-        "H" => Duration::from_secs(value.saturating_mul(3600)),
-        "M" => Duration::from_secs(value.saturating_mul(60)),
-        "S" => Duration::from_secs(value),
-        "m" => Duration::from_millis(value),
-        "u" => Duration::from_micros(value),
-        "n" => Duration::from_nanos(value),
-        _ => return None,
+/// Adds both versions of the reflection service.
+pub(super) fn with_reflection(services: Services) -> anyhow::Result<Services> {
+    let builder = || {
+        let builder = tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
+        services.names.iter().fold(builder, |builder, name| builder.with_service_name(*name))
     };
-    Some(time.min(DEADLINE_LIMIT))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn timeout_is_parsed_in_every_unit() {
-        for (text, expected) in [
-            ("1H", Some(Duration::from_secs(3600))),
-            ("2M", Some(Duration::from_secs(120))),
-            ("3S", Some(Duration::from_secs(3))),
-            ("4m", Some(Duration::from_millis(4))),
-            ("5u", Some(Duration::from_micros(5))),
-            ("6n", Some(Duration::from_nanos(6))),
-            ("99999999H", Some(DEADLINE_LIMIT)),
-            ("1", None),
-            ("", None),
-            ("-1S", None),
-            ("ü", None),
-        ] {
-            let mut metadata = MetadataMap::new();
-            metadata.insert("grpc-timeout", text.parse().unwrap_or("".parse().unwrap()));
-            assert_eq!(time_left(&metadata), expected, "{text}");
-        }
-    }
+    let context = "building the reflection service";
+    let (v1, v1alpha) =
+        (builder().build_v1().context(context)?, builder().build_v1alpha().context(context)?);
+    Ok(services.with(v1).with(v1alpha))
 }

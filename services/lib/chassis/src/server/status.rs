@@ -11,41 +11,46 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// An invalid field of a message, and the reason.
 #[derive(Debug, PartialEq, Eq)]
-pub struct FieldError(pub String, pub String);
+pub struct FieldError {
+    /// The path of the field, such as `members[2].id`.
+    pub field: String,
+    /// Why its value is invalid.
+    pub reason: String,
+}
 
 /// The result of parsing a message.
 pub type Parsed<T> = Result<T, FieldError>;
 
 /// Creates an error for a field.
-pub fn wrong(field: &str, reason: impl Into<String>) -> FieldError {
-    FieldError(field.into(), reason.into())
+pub fn field_error(field: &str, reason: impl Into<String>) -> FieldError {
+    FieldError { field: field.into(), reason: reason.into() }
 }
 
 impl FieldError {
     /// Adds the name of the field that contains this one.
     #[must_use]
     pub fn within(self, outer: &str) -> Self {
-        Self(format!("{outer}.{}", self.0), self.1)
+        Self { field: format!("{outer}.{}", self.field), ..self }
     }
 }
 
 impl fmt::Display for FieldError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.0, self.1)
+        write!(f, "{}: {}", self.field, self.reason)
     }
 }
 
 impl From<FieldError> for Status {
-    fn from(wrong: FieldError) -> Self {
-        let message = wrong.to_string();
-        let details = ErrorDetails::with_bad_request_violation(wrong.0, wrong.1);
+    fn from(error: FieldError) -> Self {
+        let message = error.to_string();
+        let details = ErrorDetails::with_bad_request_violation(error.field, error.reason);
         Self::with_error_details(Code::InvalidArgument, message, details)
     }
 }
 
 /// Creates an INVALID_ARGUMENT status for a field of a request.
 pub fn invalid(field: &str, problem: impl Into<String>) -> Status {
-    wrong(field, problem).into()
+    field_error(field, problem).into()
 }
 
 /// Creates a status with a machine-readable reason in a domain such as `ensemble.raft`.
@@ -54,17 +59,18 @@ pub fn status_with_reason(
     code: Code,
     reason: &str,
     message: impl Into<String>,
-    facts: impl IntoIterator<Item = (&'static str, String)>,
+    metadata: impl IntoIterator<Item = (&'static str, String)>,
 ) -> Status {
-    let facts = facts.into_iter().map(|(name, value)| (name.to_owned(), value));
-    let details = ErrorDetails::with_error_info(reason, domain, facts.collect::<HashMap<_, _>>());
+    let metadata = metadata.into_iter().map(|(name, value)| (name.to_owned(), value));
+    let details =
+        ErrorDetails::with_error_info(reason, domain, metadata.collect::<HashMap<_, _>>());
     Status::with_error_details(code, message, details)
 }
 
 /// Closes the connection after this status, so that a client behind a load balancer reaches another
 /// process with its next call. This does not work after a stream has begun, because HTTP/2 allows
 /// the header only in the first response.
-pub fn closing(mut status: Status) -> Status {
+pub fn close_connection(mut status: Status) -> Status {
     let close = MetadataValue::from_static("close");
     status.metadata_mut().insert(header::CONNECTION.as_str(), close);
     status
@@ -82,7 +88,7 @@ mod tests {
 
     #[test]
     fn statuses_have_machine_readable_details() {
-        let status = Status::from(wrong("id", "not in order").within("members[2]"));
+        let status = Status::from(field_error("id", "not in order").within("members[2]"));
         assert_eq!(status.code(), Code::InvalidArgument);
         assert_eq!(status.message(), "members[2].id: not in order");
         let violations = status.get_details_bad_request().unwrap().field_violations;

@@ -18,6 +18,7 @@ use opentelemetry_sdk::trace::{
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use crate::client::Backoff;
 use crate::client::channel::{Connector, needs_tls};
 use crate::process::settings::Environment;
 
@@ -27,8 +28,7 @@ const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long spans are batched if `OTEL_BSP_SCHEDULE_DELAY` is not set.
 const SPANS_DELAY: Duration = Duration::from_secs(1);
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Signal {
@@ -76,8 +76,8 @@ impl Signal {
 }
 
 fn timeout(environment: &Environment) -> Duration {
-    let given = environment.get("OTEL_EXPORTER_OTLP_TIMEOUT").and_then(|text| text.parse().ok());
-    given.map_or(EXPORT_TIMEOUT, Duration::from_millis)
+    let millis = environment.get("OTEL_EXPORTER_OTLP_TIMEOUT").and_then(|text| text.parse().ok());
+    millis.map_or(EXPORT_TIMEOUT, Duration::from_millis)
 }
 
 /// Retries only once, so that the process can end quickly.
@@ -134,7 +134,7 @@ pub(super) struct BackoffExporter<E> {
 #[derive(Clone, Copy, Debug)]
 struct Outage {
     since: Instant,
-    backoff: Duration,
+    backoff: Backoff,
     until: Instant,
 }
 
@@ -150,7 +150,7 @@ impl<E> BackoffExporter<E> {
         now: Instant,
         export: impl Future<Output = OTelSdkResult>,
     ) -> OTelSdkResult {
-        let outage = *self.outage.lock().expect("no holder panics");
+        let outage = *self.outage.lock().expect("not poisoned");
         if outage.is_some_and(|outage| now < outage.until) {
             return Ok(());
         }
@@ -173,15 +173,16 @@ impl<E> BackoffExporter<E> {
                 Some(Outage::after(outage, now))
             }
         };
-        *self.outage.lock().expect("no holder panics") = new_outage;
+        *self.outage.lock().expect("not poisoned") = new_outage;
         Ok(())
     }
 }
 
 impl Outage {
     fn after(before: Option<Self>, now: Instant) -> Self {
-        let backoff = before.map_or(MIN_BACKOFF, |before| (before.backoff * 2).min(MAX_BACKOFF));
-        Self { since: before.map_or(now, |before| before.since), backoff, until: now + backoff }
+        let mut backoff = before.map_or(BACKOFF, |before| before.backoff);
+        let until = now + backoff.next_delay();
+        Self { since: before.map_or(now, |before| before.since), backoff, until }
     }
 }
 
@@ -251,7 +252,7 @@ mod tests {
         ] {
             assert_eq!(urls(variables), expected.map(some), "{variables:?}");
         }
-        for (url, has_tls, wrong) in [
+        for (url, has_tls, expected) in [
             ("http://127.0.0.1:4317", false, None),
             ("http://127.0.0.1:4317/", true, None),
             ("https://127.0.0.1:4317", true, None),
@@ -261,14 +262,14 @@ mod tests {
             ("grpc://127.0.0.1:4317", true, Some("use http://HOST:PORT")),
         ] {
             let environment = environment(&[(traces.0, url)]);
-            let said = Signal::Traces.check(&environment, has_tls).err();
-            let said = said.map(|error| format!("{error:#}"));
-            match (&said, wrong) {
+            let error = Signal::Traces.check(&environment, has_tls).err();
+            let error = error.map(|error| format!("{error:#}"));
+            match (&error, expected) {
                 (None, None) => (),
-                (Some(said), Some(wrong)) => {
-                    assert!(said.starts_with(traces.0) && said.contains(wrong), "{said}");
+                (Some(error), Some(expected)) => {
+                    assert!(error.starts_with(traces.0) && error.contains(expected), "{error}");
                 }
-                _ => panic!("{url}: {said:?}"),
+                _ => panic!("{url}: {error:?}"),
             }
         }
     }
@@ -284,8 +285,8 @@ mod tests {
         for second in 0..seconds {
             let export = async {
                 attempts.fetch_add(1, Ordering::Relaxed);
-                let gone = || OTelSdkError::InternalFailure("no node is running".to_owned());
-                is_available.then_some(()).ok_or_else(gone)
+                let down = || OTelSdkError::InternalFailure("no node is running".to_owned());
+                is_available.then_some(()).ok_or_else(down)
             };
             assert!(exporter.attempt(from + Duration::from_secs(second), export).await.is_ok());
         }
@@ -295,11 +296,12 @@ mod tests {
     #[tokio::test]
     async fn export_backs_off_while_the_collector_is_down() {
         let exporter = BackoffExporter::new(Signal::Traces, "http://127.0.0.1:1", ());
-        let began = Instant::now();
-        // Attempts after 0, 1, 3, 7, 15 and 31 seconds, then every 30 seconds.
-        assert_eq!(attempts(&exporter, began, 100, false).await, 8);
-        // The last attempt was after 91 seconds, so the next one is after 121.
-        let again = began + Duration::from_secs(100);
-        assert_eq!(attempts(&exporter, again, 100, true).await, 79);
+        let started = Instant::now();
+        // Without jitter: after 0, 1, 3, 7, 15 and 31 seconds, then every 30 seconds.
+        let failed = attempts(&exporter, started, 100, false).await;
+        assert!((8..=11).contains(&failed), "{failed}");
+        // The next attempt is due within 30 seconds, and its success ends the backoff.
+        let exported = attempts(&exporter, started + Duration::from_secs(100), 100, true).await;
+        assert!((70..=100).contains(&exported), "{exported}");
     }
 }

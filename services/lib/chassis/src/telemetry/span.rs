@@ -23,7 +23,7 @@ use protocol::Trace;
 use tokio::time::Instant;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-use crate::server::status::{Parsed, wrong};
+use crate::server::status::{Parsed, field_error};
 
 /// Maximum number of open spans in a table. The oldest ones end first.
 const SPAN_LIMIT: usize = 4096;
@@ -53,7 +53,7 @@ impl Span {
     }
 
     /// Creates a span that only propagates the context in a message.
-    pub fn carried(trace: Trace) -> Self {
+    pub fn from_trace(trace: Trace) -> Self {
         let Trace(Some(bytes)) = trace else { return Self::default() };
         let (trace_id, rest) = bytes.split_first_chunk().expect("25 bytes");
         let (span_id, flags) = rest.split_first_chunk().expect("9 bytes");
@@ -77,14 +77,14 @@ impl Span {
     }
 
     /// Creates a root span that this process does not export.
-    pub(super) fn first() -> Self {
+    pub(super) fn unexported_root() -> Self {
         let ids = RandomIdGenerator::default();
         Self::remote(ids.new_trace_id(), ids.new_span_id(), TraceFlags::SAMPLED)
     }
 
     /// Creates a span that suppresses traces of all calls in its scope. Use it for periodic
     /// background work.
-    pub fn quiet() -> Self {
+    pub fn unsampled() -> Self {
         Self::remote(TraceId::from(1), SpanId::from(1), TraceFlags::NOT_SAMPLED)
     }
 
@@ -126,7 +126,7 @@ impl Span {
     }
 
     /// Sets an attribute.
-    pub fn note(&self, name: impl Into<Key>, value: impl Into<Value>) {
+    pub fn set_attribute(&self, name: impl Into<Key>, value: impl Into<Value>) {
         self.0.span().set_attribute(KeyValue::new(name, value));
     }
 
@@ -163,7 +163,7 @@ pub fn decode_trace(bytes: &[u8]) -> Parsed<Trace> {
     match bytes {
         [] => Ok(Trace(None)),
         bytes => {
-            let bytes = bytes.try_into().map_err(|_| wrong("trace", "not 25 bytes"))?;
+            let bytes = bytes.try_into().map_err(|_| field_error("trace", "not 25 bytes"))?;
             Ok(Trace(Some(bytes)))
         }
     }
@@ -191,11 +191,11 @@ impl<K> Default for Spans<K> {
 
 impl<K: Copy + Ord> Spans<K> {
     /// Adds a span. A previous span with this key ends.
-    pub fn hold(&self, key: K, span: Span) {
+    pub fn insert(&self, key: K, span: Span) {
         if span.is_none() {
             return;
         }
-        let mut table = self.0.lock().expect("no holder panics");
+        let mut table = self.0.lock().expect("not poisoned");
         let now = Instant::now();
         table.take(key);
         table.expire(now);
@@ -205,11 +205,11 @@ impl<K: Copy + Ord> Spans<K> {
         table.spans.insert(key, (number, span));
     }
 
-    /// Ends the span with this key, after a call of `last`.
-    pub fn end(&self, key: K, last: impl FnOnce(&Span)) {
-        let span = self.0.lock().expect("no holder panics").take(key);
+    /// Ends the span with this key, after passing it to `finish`.
+    pub fn end(&self, key: K, finish: impl FnOnce(&Span)) {
+        let span = self.0.lock().expect("not poisoned").take(key);
         if let Some(span) = span {
-            last(&span);
+            finish(&span);
         }
     }
 }
@@ -224,8 +224,8 @@ impl<K: Copy + Ord> Table<K> {
     /// Ends spans that exceed the limits.
     fn expire(&mut self, now: Instant) {
         while let Some(oldest) = self.ages.first_entry() {
-            let (began, key) = *oldest.get();
-            if self.spans.len() < SPAN_LIMIT && now < began + SPAN_TIMEOUT {
+            let (started, key) = *oldest.get();
+            if self.spans.len() < SPAN_LIMIT && now < started + SPAN_TIMEOUT {
                 return;
             }
             if let Some(span) = self.take(key) {
@@ -254,7 +254,7 @@ mod tests {
     #[tokio::test]
     async fn calls_propagate_the_current_span() {
         assert_eq!(headers(), HeaderMap::new());
-        let span = Span::carried(TRACE);
+        let span = Span::from_trace(TRACE);
         let inside = span.scope(async { (headers(), Span::current().trace()) }).await;
         let (headers_inside, current) = inside;
         assert_eq!(current, TRACE);
@@ -267,13 +267,13 @@ mod tests {
 
     #[test]
     fn invalid_contexts_are_ignored() {
-        assert!(Span::carried(Trace(Some([0; 25]))).is_none());
-        assert!(Span::carried(Trace(None)).is_none());
-        assert_eq!(Span::quiet().trace(), Trace(None), "its trace is not exported");
-        for wrong in ["", "00", "00-zz-07-01", "00-00000000000000000000000000000000-07-01"] {
+        assert!(Span::from_trace(Trace(Some([0; 25]))).is_none());
+        assert!(Span::from_trace(Trace(None)).is_none());
+        assert_eq!(Span::unsampled().trace(), Trace(None), "its trace is not exported");
+        for invalid in ["", "00", "00-zz-07-01", "00-00000000000000000000000000000000-07-01"] {
             let mut headers = HeaderMap::new();
-            headers.insert("traceparent", HeaderValue::from_str(wrong).unwrap());
-            assert!(Span::from_headers(&headers).is_none(), "{wrong}");
+            headers.insert("traceparent", HeaderValue::from_str(invalid).unwrap());
+            assert!(Span::from_headers(&headers).is_none(), "{invalid}");
         }
     }
 
@@ -281,17 +281,17 @@ mod tests {
     async fn open_spans_are_limited_by_number_and_age() {
         let spans = Spans::default();
         for key in 0..SPAN_LIMIT as u64 + 10 {
-            spans.hold(key, Span::carried(TRACE));
+            spans.insert(key, Span::from_trace(TRACE));
         }
-        let held = |key: u64| {
-            let mut held = false;
-            spans.end(key, |_| held = true);
-            held
+        let is_stored = |key: u64| {
+            let mut is_stored = false;
+            spans.end(key, |_| is_stored = true);
+            is_stored
         };
-        assert_eq!([9, 10].map(held), [false, true]);
-        assert!(!held(10), "it has ended");
-        spans.hold(1, Span::default());
-        assert!(!held(1), "an empty span is not stored");
+        assert_eq!([9, 10].map(is_stored), [false, true]);
+        assert!(!is_stored(10), "it has ended");
+        spans.insert(1, Span::default());
+        assert!(!is_stored(1), "an empty span is not stored");
         let mut table = spans.0.lock().unwrap();
         assert_eq!(table.spans.len(), table.ages.len());
         table.expire(Instant::now() + SPAN_TIMEOUT);

@@ -23,7 +23,7 @@ impl Counter {
 
 impl Traffic {
     fn all(&self) -> MutexGuard<'_, BTreeMap<String, Counter>> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock().expect("not poisoned")
     }
 
     /// Returns the counter of a peer, which all links to this peer share. At the limit, peers

@@ -1,14 +1,14 @@
-//! Which process shows a view, and what has changed about it.
+//! Tracks which process reports the views of a node, and what has changed about it.
 //!
 //! A restarted process may have lost what it had not written, and with an empty disk it is a new
-//! node. So views are compared over time only if one process showed them, or if a third process
-//! that ran all the while ties them together: without such a witness the whole cluster may have
-//! been replaced, and terms and logs may have started again.
+//! node. So views are compared over time only if one process reported them, or if a third process
+//! was running at both times: without such a witness the whole cluster may have been replaced, and
+//! terms and logs may have started again.
 
 use std::collections::BTreeMap;
 
 use super::Observation;
-use super::reading::hash;
+use super::fields::hash;
 
 /// The most nodes of a system.
 pub const NODES_LIMIT: usize = 4_096;
@@ -24,7 +24,7 @@ pub struct Changes {
     pub process: bool,
     /// It has become reachable or unreachable, or a fault was switched on or off.
     pub condition: bool,
-    /// It shows another view than before. The last view of an earlier process does not count.
+    /// It reports a different view than before. The last view of an earlier process does not count.
     pub view: bool,
 }
 
@@ -35,7 +35,7 @@ struct Process {
     faulty: bool,
     /// The hash of the last view.
     view: Option<u64>,
-    /// When this process last showed another view.
+    /// When this process last reported a different view.
     viewed: Option<u64>,
 }
 
@@ -84,16 +84,16 @@ impl Processes {
 
     /// Whether some process ran at the time `seen` and still ran at the time `started`, so that
     /// what happened at both times belongs to one cluster.
-    pub fn connect(&self, seen: u64, started: u64) -> bool {
+    pub fn has_witness(&self, seen: u64, started: u64) -> bool {
         self.0.values().any(|process| {
-            let ran = process.started.is_some_and(|start| is_certain(start, seen));
-            let runs = process.viewed.is_some_and(|viewed| is_certain(started, viewed));
+            let ran = process.started.is_some_and(|start| is_surely_running(start, seen));
+            let runs = process.viewed.is_some_and(|viewed| is_surely_running(started, viewed));
             ran && runs
         })
     }
 }
 
-/// Whether a process that started then is certainly still the same process at the time `at`.
-pub fn is_certain(started: u64, at: u64) -> bool {
+/// Whether a process with this start time has certainly been running before the time `at`.
+pub fn is_surely_running(started: u64, at: u64) -> bool {
     started.saturating_add(CERTAIN_MS) <= at
 }

@@ -1,4 +1,4 @@
-//! The result of checking one guarantee.
+//! The result of checking one guarantee: passed, failed or inconclusive.
 
 use serde::Serialize;
 
@@ -7,7 +7,7 @@ const EVIDENCE_LIMIT: usize = 5;
 /// The most characters of a piece of evidence.
 const TEXT_LIMIT: usize = 400;
 /// Milliseconds between two reports in which only the number of observations has changed.
-const COUNT_MS: u64 = 1_000;
+const COUNT_INTERVAL_MS: u64 = 1_000;
 
 /// A guarantee, and whether the observations agree with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -18,17 +18,18 @@ pub struct Guarantee {
     pub system: &'static str,
     /// The guarantee as a sentence.
     pub title: String,
-    /// `None` while there was nothing to judge. Once false, it stays false.
-    pub holds: Option<bool>,
-    /// When that was found, in milliseconds since 1970; 0 while there was nothing to judge.
+    /// `None` while the result is inconclusive because nothing was checked. Once false, it stays
+    /// false.
+    pub passed: Option<bool>,
+    /// When the result last changed, in milliseconds since 1970; 0 while it is inconclusive.
     pub since: u64,
-    /// How many observations were judged.
+    /// How many observations were checked.
     pub checked: u64,
-    /// What proves the violation, 5 pieces at most.
+    /// The evidence of the violation, 5 pieces at most.
     pub evidence: Vec<String>,
 }
 
-/// A guarantee, and what of it has been reported.
+/// The current result for a guarantee, and how much of it has been reported.
 #[derive(Debug)]
 pub struct Verdict {
     guarantee: Guarantee,
@@ -39,26 +40,26 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Nothing has been judged yet. The `id` begins with the name of the system and a slash.
+    /// Returns an inconclusive verdict. The `id` begins with the name of the system and a slash.
     pub fn new(id: &'static str, title: impl Into<String>) -> Self {
         let system = id.split('/').next().unwrap_or_default();
-        let (holds, since, checked) = (None, 0, 0);
+        let (passed, since, checked) = (None, 0, 0);
         let evidence = Vec::new();
         let guarantee =
-            Guarantee { id, system, title: title.into(), holds, since, checked, evidence };
+            Guarantee { id, system, title: title.into(), passed, since, checked, evidence };
         Self { guarantee, changed: false, reported: (0, 0) }
     }
 
-    /// Judges an observation. The guarantee is violated if there is any evidence `against` it.
-    pub fn judge(&mut self, at: u64, against: impl IntoIterator<Item = String>) {
+    /// Records a checked observation. The guarantee fails if there are any `violations`.
+    pub fn check(&mut self, at: u64, violations: impl IntoIterator<Item = String>) {
         let guarantee = &mut self.guarantee;
         guarantee.checked = guarantee.checked.saturating_add(1);
-        let mut against = against.into_iter().peekable();
-        let holds = against.peek().is_none() && guarantee.holds != Some(false);
-        if guarantee.holds != Some(holds) {
-            (guarantee.holds, guarantee.since, self.changed) = (Some(holds), at, true);
+        let mut violations = violations.into_iter().peekable();
+        let passed = violations.peek().is_none() && guarantee.passed != Some(false);
+        if guarantee.passed != Some(passed) {
+            (guarantee.passed, guarantee.since, self.changed) = (Some(passed), at, true);
         }
-        for mut text in against.take(EVIDENCE_LIMIT) {
+        for mut text in violations.take(EVIDENCE_LIMIT) {
             if let Some((end, _)) = text.char_indices().nth(TEXT_LIMIT) {
                 text.truncate(end);
                 text.push('…');
@@ -71,21 +72,21 @@ impl Verdict {
         }
     }
 
-    /// Forgets what was judged.
+    /// Makes the verdict inconclusive again.
     pub fn reset(&mut self) {
         let title = std::mem::take(&mut self.guarantee.title);
         *self = Self { changed: true, ..Self::new(self.guarantee.id, title) };
     }
 
-    /// The guarantee as it stands.
+    /// The guarantee with its current result.
     pub fn guarantee(&self) -> Guarantee {
         self.guarantee.clone()
     }
 
-    /// The guarantee, if there is something to report.
-    pub(super) fn news(&mut self, at: u64) -> Option<Guarantee> {
+    /// Returns the guarantee if it has changed since the last report.
+    pub(super) fn take_update(&mut self, at: u64) -> Option<Guarantee> {
         let (checked, last) = self.reported;
-        let counted = checked != self.guarantee.checked && COUNT_MS <= at.abs_diff(last);
+        let counted = checked != self.guarantee.checked && COUNT_INTERVAL_MS <= at.abs_diff(last);
         if !self.changed && !counted {
             return None;
         }

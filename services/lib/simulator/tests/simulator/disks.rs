@@ -5,22 +5,22 @@ use std::collections::BTreeSet;
 use protocol::Outbox;
 use simulator::{FaultProfile, FaultRate, Simulator};
 
-use crate::puppet::Puppet;
-use crate::{N1, N2, ms, seen};
+use crate::stub::Stub;
+use crate::{N1, N2, inputs, ms};
 
 /// Two nodes without faults, whose syncs take `sync` milliseconds.
-fn puppets(seed: u64, sync: u64) -> Simulator<Puppet> {
-    let mut simulator = Simulator::new(seed, [N1, N2], Puppet::new);
+fn stubs(seed: u64, sync: u64) -> Simulator<Stub> {
+    let mut simulator = Simulator::new(seed, [N1, N2], Stub::new);
     simulator.set_fault_profile(slow(sync));
     simulator
 }
 
 fn slow(sync: u64) -> FaultProfile {
-    FaultProfile { sync: ms(sync)..=ms(sync), ..FaultProfile::calm() }
+    FaultProfile { sync: ms(sync)..=ms(sync), ..FaultProfile::reliable() }
 }
 
-/// Runs until this time and returns all notices, with the time of each in milliseconds.
-fn run(simulator: &mut Simulator<Puppet>, until: u64) -> Vec<(u64, u32)> {
+/// Runs until this time and returns all notifications, with the time of each in milliseconds.
+fn run(simulator: &mut Simulator<Stub>, until: u64) -> Vec<(u64, u32)> {
     let mut notifications = Vec::new();
     simulator.run_until(ms(until), |_, step| {
         let now = u64::try_from(step.now.as_millis()).expect("a short run");
@@ -30,15 +30,15 @@ fn run(simulator: &mut Simulator<Puppet>, until: u64) -> Vec<(u64, u32)> {
     notifications
 }
 
-/// Persists a record, and then says so.
-fn persist(out: &mut Outbox<Puppet>) {
+/// Persists a record, and then notifies the caller.
+fn persist(out: &mut Outbox<Stub>) {
     out.persist(1);
     out.notify(1);
 }
 
 #[test]
 fn effects_after_a_record_wait_for_its_sync() {
-    let mut simulator = puppets(1, 10);
+    let mut simulator = stubs(1, 10);
     simulator.request(N1, |out| {
         out.send(N2, 1);
         out.notify(1);
@@ -51,12 +51,12 @@ fn effects_after_a_record_wait_for_its_sync() {
     assert_eq!(simulator.records(N1), [0; 0]);
     assert_eq!(run(&mut simulator, 20), [(10, 2)]);
     assert_eq!(simulator.records(N1), [7, 8]);
-    assert_eq!(seen(&simulator, N2), ["1 from n1 1", "11 from n1 2"]);
+    assert_eq!(inputs(&simulator, N2), ["1 from n1 1", "11 from n1 2"]);
 }
 
 #[test]
 fn records_written_during_a_sync_share_the_next_one() {
-    let mut simulator = puppets(1, 10);
+    let mut simulator = stubs(1, 10);
     simulator.request(N1, persist);
     simulator.request_at(ms(2), N1, |out| out.notify(2));
     simulator.request_at(ms(3), N1, |out| {
@@ -76,7 +76,7 @@ fn records_written_during_a_sync_share_the_next_one() {
 
 #[test]
 fn timers_do_not_wait_for_the_disk() {
-    let mut simulator = puppets(1, 10);
+    let mut simulator = stubs(1, 10);
     simulator.request(N1, |out| {
         out.arm('b', ms(5));
         out.persist(1);
@@ -84,15 +84,15 @@ fn timers_do_not_wait_for_the_disk() {
         out.arm('a', ms(3));
     });
     run(&mut simulator, 100);
-    assert_eq!(seen(&simulator, N1), ["3 timeout 'a'"]);
+    assert_eq!(inputs(&simulator, N1), ["3 timeout 'a'"]);
 }
 
 #[test]
 fn stalled_sync_takes_longer_than_others() {
     let mut lengths = BTreeSet::new();
     for seed in 0..200 {
-        let mut simulator = Simulator::new(seed, [N1], Puppet::new);
-        let profile = FaultProfile { stalling: 0.5, stall: ms(500), ..slow(10) };
+        let mut simulator = Simulator::new(seed, [N1], Stub::new);
+        let profile = FaultProfile { stall_probability: 0.5, max_sync: ms(500), ..slow(10) };
         simulator.set_fault_profile(profile);
         simulator.request(N1, persist);
         let notifications = run(&mut simulator, 1_000);
@@ -103,7 +103,7 @@ fn stalled_sync_takes_longer_than_others() {
 }
 
 /// Crashes a node with three unsynced records.
-fn crash_while_three_wait(simulator: &mut Simulator<Puppet>) {
+fn crash_while_three_wait(simulator: &mut Simulator<Stub>) {
     simulator.request(N1, persist);
     simulator.request_at(ms(2), N1, |out| {
         out.persist(2);
@@ -114,33 +114,33 @@ fn crash_while_three_wait(simulator: &mut Simulator<Puppet>) {
     assert_eq!(run(simulator, 5), []);
     simulator.crash(N1);
     assert_eq!(run(simulator, 100), [], "waiting effects are performed");
-    assert_eq!(seen(simulator, N2), [""; 0]);
+    assert_eq!(inputs(simulator, N2), [""; 0]);
 }
 
 #[test]
 fn any_prefix_of_unsynced_records_may_survive_a_crash() {
-    let mut spared = BTreeSet::new();
+    let mut survivors = BTreeSet::new();
     for seed in 0..100 {
-        let mut simulator = puppets(seed, 10);
+        let mut simulator = stubs(seed, 10);
         crash_while_three_wait(&mut simulator);
         let left = simulator.records(N1).to_vec();
         assert_eq!(left, [1, 2, 3][..left.len()]);
         assert_eq!(simulator.counts().lost_records, 3 - left.len() as u64);
-        spared.insert(left.len());
+        survivors.insert(left.len());
 
         simulator.start(N1);
         run(&mut simulator, 200);
-        assert_eq!(simulator.node(N1).map(Puppet::records), Some(&left[..]));
+        assert_eq!(simulator.node(N1).map(Stub::records), Some(&left[..]));
     }
-    assert_eq!(spared, BTreeSet::from([0, 1, 2, 3]));
+    assert_eq!(survivors, BTreeSet::from([0, 1, 2, 3]));
 }
 
 #[test]
 fn first_lost_record_may_be_torn() {
     let mut left = BTreeSet::new();
     for seed in 0..100 {
-        let mut simulator = puppets(seed, 10);
-        simulator.set_tear(|record, _| (*record != 2).then_some(10 * record));
+        let mut simulator = stubs(seed, 10);
+        simulator.set_torn_write(|record, _| (*record != 2).then_some(10 * record));
         crash_while_three_wait(&mut simulator);
         let records = simulator.records(N1).to_vec();
         let torn = records.iter().filter(|record| 10 <= **record).count() as u64;
@@ -155,8 +155,8 @@ fn first_lost_record_may_be_torn() {
 #[test]
 fn synced_records_survive_every_crash() {
     for seed in 0..50 {
-        let mut simulator = puppets(seed, 10);
-        simulator.set_tear(|_, _| None);
+        let mut simulator = stubs(seed, 10);
+        simulator.set_torn_write(|_, _| None);
         simulator.request(N1, |out| out.persist(1));
         simulator.request_at(ms(5), N1, |out| out.persist(2));
         run(&mut simulator, 10);
@@ -170,8 +170,8 @@ fn synced_records_survive_every_crash() {
 
 #[test]
 fn crash_in_a_step_loses_only_waiting_effects() {
-    let mut simulator = puppets(1, 10);
-    simulator.set_tear(|_, _| None);
+    let mut simulator = stubs(1, 10);
+    simulator.set_torn_write(|_, _| None);
     run(&mut simulator, 0);
     simulator.crash_after(N1, 3);
     simulator.request(N1, |out| {
@@ -186,7 +186,7 @@ fn crash_in_a_step_loses_only_waiting_effects() {
 
 #[test]
 fn crash_scheduled_for_a_step_does_not_happen_at_the_end_of_a_sync() {
-    let mut simulator = puppets(1, 10);
+    let mut simulator = stubs(1, 10);
     simulator.request(N1, persist);
     run(&mut simulator, 5);
     simulator.crash_after(N1, 1);
@@ -197,13 +197,13 @@ fn crash_scheduled_for_a_step_does_not_happen_at_the_end_of_a_sync() {
     assert!(!simulator.is_up(N1));
 }
 
-/// Returns the numbers of durable records and notices after random crashes that happen on average
-/// every `before` milliseconds.
+/// Returns the numbers of durable records and notifications after random crashes that happen on
+/// average every `before` milliseconds.
 fn crash_outcomes(before: u64) -> BTreeSet<(usize, usize)> {
     let mut crash_outcomes = BTreeSet::new();
     for seed in 0..500 {
-        let mut simulator = puppets(seed, 10);
-        let crashes = Some(FaultRate { between: ms(before), lasting: ms(1_000_000) });
+        let mut simulator = stubs(seed, 10);
+        let crashes = Some(FaultRate { interval: ms(before), duration: ms(1_000_000) });
         simulator.set_fault_profile(FaultProfile { crashes, ..slow(10) });
         run(&mut simulator, before);
         simulator.request(N1, |out| {
@@ -222,13 +222,13 @@ fn crash_outcomes(before: u64) -> BTreeSet<(usize, usize)> {
 #[test]
 fn random_crashes_happen_during_a_sync_and_between_released_effects() {
     let all = BTreeSet::from([(0, 0), (1, 0), (1, 1), (1, 2)]);
-    assert_eq!(crash_outcomes(20), all, "when it strikes during the sync");
-    assert_eq!(crash_outcomes(100_000), all, "when it strikes before");
+    assert_eq!(crash_outcomes(20), all, "a crash during the sync");
+    assert_eq!(crash_outcomes(100_000), all, "a crash before the sync");
 }
 
 #[test]
 fn sync_of_a_paused_node_ends_after_it_resumes() {
-    let mut simulator = puppets(1, 10);
+    let mut simulator = stubs(1, 10);
     simulator.request(N1, persist);
     run(&mut simulator, 5);
     simulator.pause(N1);
@@ -241,10 +241,10 @@ fn sync_of_a_paused_node_ends_after_it_resumes() {
 
 #[test]
 fn running_sync_keeps_its_duration_when_the_profile_changes() {
-    let mut simulator = puppets(1, 10);
+    let mut simulator = stubs(1, 10);
     simulator.request(N1, persist);
     run(&mut simulator, 2);
-    simulator.set_fault_profile(FaultProfile::calm());
+    simulator.set_fault_profile(FaultProfile::reliable());
     simulator.request(N1, |out| {
         out.persist(2);
         out.notify(2);

@@ -6,20 +6,20 @@ use std::time::Duration;
 use protocol::NodeId;
 use simulator::{FaultProfile, FaultRate, Simulator, Step};
 
-use crate::puppet::Puppet;
-use crate::{N1, N2, N3, ms, seen};
+use crate::stub::Stub;
+use crate::{N1, N2, N3, inputs, ms};
 
-fn puppets() -> Simulator<Puppet> {
-    Simulator::new(1, [N1, N2, N3], Puppet::new)
+fn stubs() -> Simulator<Stub> {
+    Simulator::new(1, [N1, N2, N3], Stub::new)
 }
 
-fn run(simulator: &mut Simulator<Puppet>, until: u64) {
+fn run(simulator: &mut Simulator<Stub>, until: u64) {
     simulator.run_until(ms(until), |_, _| ());
 }
 
 #[test]
 fn rearmed_timer_fires_once_at_the_new_time() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     simulator.request(N1, |out| {
         out.arm('a', ms(30));
         out.arm('b', ms(40));
@@ -27,12 +27,12 @@ fn rearmed_timer_fires_once_at_the_new_time() {
     simulator.request_at(ms(10), N1, |out| out.arm('a', ms(100)));
     simulator.request_at(ms(20), N1, |out| out.arm('b', ms(5)));
     run(&mut simulator, 1_000);
-    assert_eq!(seen(&simulator, N1), ["25 timeout 'b'", "110 timeout 'a'"]);
+    assert_eq!(inputs(&simulator, N1), ["25 timeout 'b'", "110 timeout 'a'"]);
 }
 
 #[test]
 fn disarmed_timer_does_not_fire_until_rearmed() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     simulator.request(N1, |out| {
         out.arm('a', ms(30));
         out.disarm('a');
@@ -40,12 +40,12 @@ fn disarmed_timer_does_not_fire_until_rearmed() {
         out.arm('b', ms(30));
     });
     run(&mut simulator, 1_000);
-    assert_eq!(seen(&simulator, N1), ["30 timeout 'b'"]);
+    assert_eq!(inputs(&simulator, N1), ["30 timeout 'b'"]);
 }
 
 #[test]
 fn crash_loses_timers_and_memory_but_keeps_records() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     simulator.request(N1, |out| {
         out.persist(4);
         out.persist(5);
@@ -60,27 +60,28 @@ fn crash_loses_timers_and_memory_but_keeps_records() {
     run(&mut simulator, 60);
     simulator.start(N1);
     run(&mut simulator, 1_000);
-    assert_eq!(seen(&simulator, N1), [""; 0]);
-    assert_eq!(simulator.node(N1).map(Puppet::records), Some(&[4, 5][..]));
+    assert_eq!(inputs(&simulator, N1), [""; 0]);
+    assert_eq!(simulator.node(N1).map(Stub::records), Some(&[4, 5][..]));
 }
 
 #[test]
 fn message_of_a_crashed_sender_reaches_a_later_incarnation() {
-    let mut simulator = puppets();
-    simulator.set_fault_profile(FaultProfile { latency: ms(50)..=ms(50), ..FaultProfile::calm() });
+    let mut simulator = stubs();
+    simulator
+        .set_fault_profile(FaultProfile { latency: ms(50)..=ms(50), ..FaultProfile::reliable() });
     simulator.request(N1, |out| out.send(N2, 9));
     run(&mut simulator, 10);
     simulator.crash(N1);
     simulator.crash(N2);
     simulator.start(N2);
     run(&mut simulator, 100);
-    assert_eq!(seen(&simulator, N2), ["40 from n1 9"], "by the time since its own start");
+    assert_eq!(inputs(&simulator, N2), ["40 from n1 9"], "by the time since its own start");
 }
 
 #[test]
 fn crash_in_a_step_performs_only_earlier_effects() {
     for kept in 0..=4 {
-        let mut simulator = puppets();
+        let mut simulator = stubs();
         run(&mut simulator, 0);
         simulator.crash_after(N1, kept);
         simulator.request(N1, |out| {
@@ -89,20 +90,20 @@ fn crash_in_a_step_performs_only_earlier_effects() {
             out.send(N2, 3);
         });
         let mut notifications = Vec::new();
-        simulator.run_until(ms(10), |_, step: Step<Puppet>| {
+        simulator.run_until(ms(10), |_, step: Step<Stub>| {
             assert_eq!(step.crashed, step.node == N1);
             notifications.extend(step.notifications);
         });
         assert!(!simulator.is_up(N1));
         assert_eq!(simulator.records(N1), &[1][..kept.min(1)]);
         assert_eq!(notifications, if 2 <= kept { vec![2] } else { vec![] });
-        assert_eq!(seen(&simulator, N2).len(), usize::from(3 <= kept));
+        assert_eq!(inputs(&simulator, N2).len(), usize::from(3 <= kept));
     }
 }
 
 #[test]
 fn paused_node_receives_everything_after_it_resumes() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     simulator.request(N1, |out| {
         out.arm('a', ms(100));
         out.arm('b', ms(900));
@@ -112,19 +113,19 @@ fn paused_node_receives_everything_after_it_resumes() {
     simulator.pause(N1);
     assert!(simulator.is_up(N1) && simulator.is_paused(N1));
     run(&mut simulator, 500);
-    assert_eq!(seen(&simulator, N1), [""; 0]);
+    assert_eq!(inputs(&simulator, N1), [""; 0]);
     simulator.resume(N1);
     run(&mut simulator, 1_000);
-    let mut seen = seen(&simulator, N1);
-    seen[..2].sort_unstable();
-    assert_eq!(seen, ["500 from n2 7", "500 timeout 'a'", "900 timeout 'b'"]);
+    let mut inputs = inputs(&simulator, N1);
+    inputs[..2].sort_unstable();
+    assert_eq!(inputs, ["500 from n2 7", "500 timeout 'a'", "900 timeout 'b'"]);
 }
 
 #[test]
 fn resumed_node_checks_its_timers_or_its_inbox_first() {
     let outcomes: BTreeSet<usize> = (0..50)
         .map(|seed| {
-            let mut simulator = Simulator::new(seed, [N1], Puppet::new);
+            let mut simulator = Simulator::new(seed, [N1], Stub::new);
             simulator.request(N1, |out| out.arm('a', ms(100)));
             run(&mut simulator, 1);
             simulator.pause(N1);
@@ -132,78 +133,79 @@ fn resumed_node_checks_its_timers_or_its_inbox_first() {
             run(&mut simulator, 200);
             simulator.resume(N1);
             run(&mut simulator, 300);
-            seen(&simulator, N1).len()
+            inputs(&simulator, N1).len()
         })
         .collect();
-    assert_eq!(outcomes, BTreeSet::from([0, 1]), "a node that wakes looks at either first");
+    assert_eq!(outcomes, BTreeSet::from([0, 1]), "both orders occur");
 }
 
 #[test]
-fn cut_drops_messages_in_one_direction_and_those_in_flight() {
-    let mut simulator = puppets();
-    simulator.set_fault_profile(FaultProfile { latency: ms(10)..=ms(10), ..FaultProfile::calm() });
+fn one_way_partition_drops_new_messages_and_those_in_flight() {
+    let mut simulator = stubs();
+    simulator
+        .set_fault_profile(FaultProfile { latency: ms(10)..=ms(10), ..FaultProfile::reliable() });
     simulator.request(N1, |out| out.send(N2, 1));
     run(&mut simulator, 5);
-    simulator.cut(N1, N2);
-    assert!(simulator.is_cut(N1, N2) && !simulator.is_cut(N2, N1));
+    simulator.partition_one_way(N1, N2);
+    assert!(simulator.is_partitioned(N1, N2) && !simulator.is_partitioned(N2, N1));
     simulator.request(N1, |out| {
         out.send(N2, 2);
         out.send(N3, 3);
     });
     simulator.request(N2, |out| out.send(N1, 4));
     run(&mut simulator, 50);
-    simulator.mend(N1, N2);
+    simulator.heal_one_way(N1, N2);
     simulator.request(N1, |out| out.send(N2, 5));
     run(&mut simulator, 100);
-    assert_eq!(seen(&simulator, N1), ["15 from n2 4"]);
-    assert_eq!(seen(&simulator, N2), ["60 from n1 5"]);
-    assert_eq!(seen(&simulator, N3), ["15 from n1 3"]);
+    assert_eq!(inputs(&simulator, N1), ["15 from n2 4"]);
+    assert_eq!(inputs(&simulator, N2), ["60 from n1 5"]);
+    assert_eq!(inputs(&simulator, N3), ["15 from n1 3"]);
 }
 
 #[test]
-fn partition_cuts_both_directions_between_groups() {
-    let mut simulator = puppets();
+fn partition_blocks_both_directions_between_groups() {
+    let mut simulator = stubs();
     run(&mut simulator, 0);
     simulator.partition([N1, N3]);
-    for (from, to, is_cut) in
+    for (from, to, is_partitioned) in
         [(N1, N2, true), (N2, N1, true), (N2, N3, true), (N3, N2, true), (N1, N3, false)]
     {
-        assert_eq!(simulator.is_cut(from, to), is_cut, "{from} to {to}");
+        assert_eq!(simulator.is_partitioned(from, to), is_partitioned, "{from} to {to}");
     }
     simulator.heal_all_links();
-    assert!(!simulator.is_cut(N1, N2) && !simulator.is_cut(N3, N2));
+    assert!(!simulator.is_partitioned(N1, N2) && !simulator.is_partitioned(N3, N2));
 }
 
 #[test]
 fn hints_report_unreachable_peers() {
-    let mut simulator = puppets();
-    simulator.set_fault_profile(FaultProfile { hint: 1.0, ..FaultProfile::calm() });
+    let mut simulator = stubs();
+    simulator.set_fault_profile(FaultProfile { hint: 1.0, ..FaultProfile::reliable() });
     run(&mut simulator, 10);
     simulator.crash(N2);
     run(&mut simulator, 20);
     simulator.request(N1, |out| out.send(N2, 1));
     run(&mut simulator, 30);
-    simulator.cut(N3, N1);
+    simulator.partition_one_way(N3, N1);
     run(&mut simulator, 40);
     simulator.request(N3, |out| out.send(N1, 1));
     run(&mut simulator, 50);
-    assert_eq!(seen(&simulator, N1), ["11 n2 unreachable", "22 n2 unreachable"]);
+    assert_eq!(inputs(&simulator, N1), ["11 n2 unreachable", "22 n2 unreachable"]);
     assert_eq!(
-        seen(&simulator, N3),
+        inputs(&simulator, N3),
         ["11 n2 unreachable", "31 n1 unreachable", "41 n1 unreachable"]
     );
 }
 
 #[test]
 fn clocks_drift_and_restart_at_zero() {
-    let mut simulator = puppets();
-    simulator.set_fault_profile(FaultProfile { drift_ppm: 100_000, ..FaultProfile::calm() });
+    let mut simulator = stubs();
+    simulator.set_fault_profile(FaultProfile { drift_ppm: 100_000, ..FaultProfile::reliable() });
     for node in [N1, N2, N3] {
         simulator.request(node, |out| out.arm('a', Duration::from_secs(10)));
     }
     let mut fired = BTreeSet::new();
     simulator.run_until(Duration::from_secs(20), |simulator, step| {
-        if simulator.node(step.node).is_some_and(|puppet| puppet.seen().len() == 2) {
+        if simulator.node(step.node).is_some_and(|stub| stub.inputs().len() == 2) {
             fired.insert(step.now);
         }
     });
@@ -213,24 +215,24 @@ fn clocks_drift_and_restart_at_zero() {
     simulator.start(N1);
     simulator.request(N1, |out| out.arm('a', ms(500)));
     run(&mut simulator, 30_000);
-    assert_eq!(seen(&simulator, N1), ["500 timeout 'a'"]);
+    assert_eq!(inputs(&simulator, N1), ["500 timeout 'a'"]);
 }
 
 #[test]
 fn new_node_can_join_later() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     run(&mut simulator, 100);
     simulator.request(N1, |out| out.send(NodeId(9), 1));
     run(&mut simulator, 200);
     simulator.start(NodeId(9));
     simulator.request(N1, |out| out.send(NodeId(9), 2));
     run(&mut simulator, 300);
-    assert_eq!(seen(&simulator, NodeId(9)), ["1 from n1 2"]);
+    assert_eq!(inputs(&simulator, NodeId(9)), ["1 from n1 2"]);
 }
 
 #[test]
 fn repeated_start_has_no_effect() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     simulator.start(N1);
     run(&mut simulator, 10);
     simulator.start(N1);
@@ -243,40 +245,41 @@ fn repeated_start_has_no_effect() {
 
 #[test]
 fn heal_ends_all_faults() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     simulator.request_at(ms(200), N3, |out| out.persist(1));
     run(&mut simulator, 10);
     simulator.crash(N1);
     simulator.pause(N2);
     simulator.crash_after(N3, 0);
-    simulator.cut(N2, N3);
+    simulator.partition_one_way(N2, N3);
     simulator.partition([N1]);
-    simulator.set_fault_profile(FaultProfile { loss: 1.0, ..FaultProfile::calm() });
+    simulator.set_fault_profile(FaultProfile { loss: 1.0, ..FaultProfile::reliable() });
     run(&mut simulator, 100);
     simulator.heal();
     run(&mut simulator, 100);
-    assert!(simulator.is_up(N1) && !simulator.is_paused(N2) && !simulator.is_cut(N2, N3));
+    assert!(simulator.is_up(N1) && !simulator.is_paused(N2) && !simulator.is_partitioned(N2, N3));
     simulator.request(N2, |out| {
         out.send(N1, 2);
         out.send(N3, 3);
     });
     run(&mut simulator, 300);
-    assert_eq!(seen(&simulator, N1), ["1 from n2 2"]);
-    assert_eq!(seen(&simulator, N3), ["101 from n2 3"]);
+    assert_eq!(inputs(&simulator, N1), ["1 from n2 2"]);
+    assert_eq!(inputs(&simulator, N3), ["101 from n2 3"]);
     assert_eq!(simulator.records(N3), [1]);
 }
 
 /// Faults about every millisecond.
-fn often(lasting: u64) -> Option<FaultRate> {
-    Some(FaultRate { between: ms(1), lasting: ms(lasting) })
+fn often(duration: u64) -> Option<FaultRate> {
+    Some(FaultRate { interval: ms(1), duration: ms(duration) })
 }
 
 #[test]
 fn random_crashes_happen_between_any_two_effects() {
     let mut kept = BTreeMap::new();
     for seed in 0..200 {
-        let mut simulator = Simulator::new(seed, [N1], Puppet::new);
-        simulator.set_fault_profile(FaultProfile { crashes: often(10), ..FaultProfile::calm() });
+        let mut simulator = Simulator::new(seed, [N1], Stub::new);
+        simulator
+            .set_fault_profile(FaultProfile { crashes: often(10), ..FaultProfile::reliable() });
         run(&mut simulator, 100);
         simulator.request(N1, |out| {
             out.persist(1);
@@ -293,15 +296,16 @@ fn random_crashes_happen_between_any_two_effects() {
 
 #[test]
 fn new_profile_cancels_scheduled_faults() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     run(&mut simulator, 0);
     for _ in 0..100 {
-        let profile = FaultProfile { crashes: often(1), pauses: often(1), ..FaultProfile::calm() };
+        let profile =
+            FaultProfile { crashes: often(1), pauses: often(1), ..FaultProfile::reliable() };
         simulator.set_fault_profile(profile);
     }
     run(&mut simulator, 100);
     assert!(simulator.counts().pauses < 200, "{:?}", simulator.counts());
-    simulator.set_fault_profile(FaultProfile::calm());
+    simulator.set_fault_profile(FaultProfile::reliable());
     run(&mut simulator, 200);
     let before = simulator.counts();
     for node in [N1, N2, N3] {
@@ -315,14 +319,14 @@ fn new_profile_cancels_scheduled_faults() {
 
 #[test]
 fn random_faults_do_not_undo_manual_ones() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     run(&mut simulator, 0);
-    simulator.cut(N1, N2);
+    simulator.partition_one_way(N1, N2);
     simulator.crash_after(N3, 2);
     simulator.set_fault_profile(FaultProfile {
-        cuts: often(5),
+        partitions: often(5),
         crashes: often(5),
-        ..FaultProfile::calm()
+        ..FaultProfile::reliable()
     });
     simulator.request_at(ms(500), N3, |out| {
         out.persist(1);
@@ -330,14 +334,14 @@ fn random_faults_do_not_undo_manual_ones() {
         out.persist(3);
     });
     while simulator.step_until(ms(1_000)).is_some() {
-        assert!(simulator.is_cut(N1, N2));
+        assert!(simulator.is_partitioned(N1, N2));
     }
     assert_eq!(simulator.records(N3), [1, 2]);
     assert!(!simulator.is_up(N3));
 
-    simulator.set_fault_profile(FaultProfile { pauses: often(1_000), ..FaultProfile::calm() });
+    simulator.set_fault_profile(FaultProfile { pauses: often(1_000), ..FaultProfile::reliable() });
     run(&mut simulator, 1_020);
-    simulator.set_fault_profile(FaultProfile::calm());
+    simulator.set_fault_profile(FaultProfile::reliable());
     assert!(simulator.is_paused(N1));
     simulator.resume(N1);
     simulator.pause(N1);
@@ -347,7 +351,7 @@ fn random_faults_do_not_undo_manual_ones() {
 
 #[test]
 fn time_passes_without_events() {
-    let mut simulator = puppets();
+    let mut simulator = stubs();
     simulator.request_at(ms(70), N2, |out| out.arm('a', ms(7)));
     let mut steps = Vec::new();
     simulator.run_until(ms(100), |_, step| steps.push((step.now, step.node)));
@@ -356,9 +360,9 @@ fn time_passes_without_events() {
 }
 
 #[test]
-#[should_panic(expected = "lets no time pass")]
-fn protocol_that_lets_no_time_pass_panics() {
-    let mut simulator = puppets();
+#[should_panic(expected = "does not let time advance")]
+fn protocol_that_never_lets_time_advance_panics() {
+    let mut simulator = stubs();
     simulator.request(N1, |out| out.arm('a', Duration::ZERO));
     simulator.run_until(ms(1), |simulator, step| {
         simulator.request(step.node, |out| out.arm('a', Duration::ZERO));
@@ -367,7 +371,7 @@ fn protocol_that_lets_no_time_pass_panics() {
 
 #[test]
 fn number_of_steps_is_unlimited_while_time_passes() {
-    let mut simulator = Simulator::new(1, [N1], Puppet::new);
+    let mut simulator = Simulator::new(1, [N1], Stub::new);
     for at in 0..150_000 {
         simulator.request_at(ms(at), N1, |_| ());
     }

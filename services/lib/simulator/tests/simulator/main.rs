@@ -2,15 +2,15 @@
 
 mod disks;
 mod faults;
-mod puppet;
 mod runs;
+mod stub;
 
 use std::time::Duration;
 
 use protocol::NodeId;
 use simulator::Simulator;
 
-use self::puppet::Puppet;
+use self::stub::Stub;
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -21,8 +21,8 @@ fn ms(milliseconds: u64) -> Duration {
 }
 
 /// Returns the inputs of a node after its start.
-fn seen(simulator: &Simulator<Puppet>, node: NodeId) -> Vec<&str> {
-    let seen = simulator.node(node).expect("the puppet is up").seen();
-    assert_eq!(seen[0], "0 start");
-    seen[1..].iter().map(String::as_str).collect()
+fn inputs(simulator: &Simulator<Stub>, node: NodeId) -> Vec<&str> {
+    let inputs = simulator.node(node).expect("the node is up").inputs();
+    assert_eq!(inputs[0], "0 start");
+    inputs[1..].iter().map(String::as_str).collect()
 }

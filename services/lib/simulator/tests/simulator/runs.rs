@@ -6,12 +6,12 @@ use protocol::NodeId;
 use rand::Rng;
 use simulator::{FaultProfile, FaultRate, Simulator};
 
-use crate::puppet::Puppet;
-use crate::{N1, N2, N3, ms, seen};
+use crate::stub::Stub;
+use crate::{N1, N2, N3, inputs, ms};
 
 /// Returns the trace of ten seconds, in which random nodes get requests.
 fn trace(seed: u64, profile: FaultProfile) -> String {
-    let mut simulator = Simulator::new(seed, [N1, N2, N3], Puppet::new);
+    let mut simulator = Simulator::new(seed, [N1, N2, N3], Stub::new);
     simulator.set_fault_profile(profile);
     simulator.start_trace();
     for _ in 0..300 {
@@ -42,21 +42,32 @@ fn each_seed_has_one_trace_of_its_own() {
 
 #[test]
 fn each_setting_causes_only_its_own_fault() {
-    let calm = FaultProfile::calm;
-    let rate = Some(FaultRate { between: ms(100), lasting: ms(100) });
-    let faults =
-        ["lost to", "repeated", "cut", "unreachable", "paused", "crashed", "syncs", "unsynced"];
+    let reliable = FaultProfile::reliable;
+    let rate = Some(FaultRate { interval: ms(100), duration: ms(100) });
+    let faults = [
+        "lost to",
+        "duplicated",
+        "partitioned",
+        "unreachable",
+        "paused",
+        "crashed",
+        "syncs",
+        "unsynced",
+    ];
     for (profile, expected) in [
-        (calm(), &[][..]),
-        (FaultProfile { loss: 0.2, ..calm() }, &["lost to"]),
-        (FaultProfile { repetition: 0.2, ..calm() }, &["repeated"]),
-        (FaultProfile { cuts: rate, ..calm() }, &["cut"]),
-        (FaultProfile { cuts: rate, hint: 0.5, ..calm() }, &["cut", "unreachable"]),
-        (FaultProfile { pauses: rate, ..calm() }, &["paused"]),
-        (FaultProfile { crashes: rate, ..calm() }, &["crashed"]),
-        (FaultProfile { sync: ms(1)..=ms(50), ..calm() }, &["syncs"]),
+        (reliable(), &[][..]),
+        (FaultProfile { loss: 0.2, ..reliable() }, &["lost to"]),
+        (FaultProfile { duplication: 0.2, ..reliable() }, &["duplicated"]),
+        (FaultProfile { partitions: rate, ..reliable() }, &["partitioned"]),
         (
-            FaultProfile { sync: ms(1)..=ms(50), crashes: rate, ..calm() },
+            FaultProfile { partitions: rate, hint: 0.5, ..reliable() },
+            &["partitioned", "unreachable"],
+        ),
+        (FaultProfile { pauses: rate, ..reliable() }, &["paused"]),
+        (FaultProfile { crashes: rate, ..reliable() }, &["crashed"]),
+        (FaultProfile { sync: ms(1)..=ms(50), ..reliable() }, &["syncs"]),
+        (
+            FaultProfile { sync: ms(1)..=ms(50), crashes: rate, ..reliable() },
             &["crashed", "syncs", "unsynced"],
         ),
     ] {
@@ -68,16 +79,16 @@ fn each_setting_causes_only_its_own_fault() {
 
 #[test]
 fn messages_of_different_latency_overtake_each_other() {
-    let calm = FaultProfile::calm;
+    let reliable = FaultProfile::reliable;
     for profile in [
-        FaultProfile { latency: ms(1)..=ms(100), ..calm() },
-        FaultProfile { straggling: 0.5, straggler: ms(100), ..calm() },
+        FaultProfile { latency: ms(1)..=ms(100), ..reliable() },
+        FaultProfile { spike_probability: 0.5, max_latency: ms(100), ..reliable() },
     ] {
-        let mut simulator = Simulator::new(1, [N1, N2], Puppet::new);
+        let mut simulator = Simulator::new(1, [N1, N2], Stub::new);
         simulator.set_fault_profile(profile);
         simulator.request(N1, |out| (10..99).for_each(|number| out.send(N2, number)));
         simulator.run_until(ms(200), |_, _| ());
-        let numbers = seen(&simulator, N2).into_iter().map(|line| line.rsplit(' ').next());
+        let numbers = inputs(&simulator, N2).into_iter().map(|line| line.rsplit(' ').next());
         assert!(!numbers.is_sorted());
     }
 }

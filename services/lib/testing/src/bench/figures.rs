@@ -1,4 +1,4 @@
-//! The table that a benchmark prints: our figure, the peer's, their ratio, the goal and a verdict.
+//! The table that a benchmark prints: our figure, the peer's, their ratio, the goal and the result.
 
 use std::fmt::{self, Display};
 
@@ -26,17 +26,17 @@ pub struct Figure {
     ours: Option<f64>,
     peer: Option<f64>,
     ratio: Option<Spread>,
-    /// The least that is required.
+    /// The required value.
     goal: Option<Goal>,
-    /// The better value that is wanted.
-    aim: Option<Goal>,
+    /// The stretch goal, which is not required.
+    stretch_goal: Option<Goal>,
 }
 
 impl Figure {
     /// A figure of ours; `None` if only the peer is measured.
     pub fn new(what: impl Into<String>, unit: &'static str, ours: impl Into<Option<f64>>) -> Self {
         let (what, ours) = (what.into(), ours.into());
-        Self { what, unit, ours, peer: None, ratio: None, goal: None, aim: None }
+        Self { what, unit, ours, peer: None, ratio: None, goal: None, stretch_goal: None }
     }
 
     /// Adds the peer's figure, if there is one.
@@ -53,31 +53,31 @@ impl Figure {
         self
     }
 
-    /// Adds the least that is required.
+    /// Adds the required value.
     pub fn goal(mut self, goal: Goal) -> Self {
         self.goal = Some(goal);
         self
     }
 
-    /// Adds the better value that is wanted.
-    pub fn aim(mut self, aim: Goal) -> Self {
-        self.aim = Some(aim);
+    /// Adds a stretch goal, which is not required.
+    pub fn stretch_goal(mut self, stretch_goal: Goal) -> Self {
+        self.stretch_goal = Some(stretch_goal);
         self
     }
 
     fn reaches(&self, goal: Goal) -> Option<bool> {
         Some(match goal {
-            Goal::RatioAtLeast(least) => self.ratio?.median >= least,
-            Goal::RatioAtMost(most) => self.ratio?.median <= most,
-            Goal::AtMost(most) => self.ours? <= most,
+            Goal::RatioAtLeast(min) => self.ratio?.median >= min,
+            Goal::RatioAtMost(max) => self.ratio?.median <= max,
+            Goal::AtMost(max) => self.ours? <= max,
         })
     }
 
-    fn verdict(&self) -> Option<&'static str> {
+    fn result(&self) -> Option<&'static str> {
         let reached = |goal: Option<Goal>| goal.and_then(|goal| self.reaches(goal));
-        match (reached(self.goal), reached(self.aim)) {
-            (_, Some(true)) => Some("aim reached"),
-            (None, Some(false)) => Some("aim missed"),
+        match (reached(self.goal), reached(self.stretch_goal)) {
+            (_, Some(true)) => Some("stretch goal reached"),
+            (None, Some(false)) => Some("stretch goal missed"),
             (Some(true), _) => Some("reached"),
             (Some(false), _) => Some("missed"),
             (None, None) => None,
@@ -93,13 +93,13 @@ impl Figure {
             }
         });
         let describe = |goal: Goal| match goal {
-            Goal::RatioAtLeast(least) => format!("ratio ≥ {least}"),
-            Goal::RatioAtMost(most) => format!("ratio ≤ {most}"),
-            Goal::AtMost(most) => format!("≤ {} {}", number(most), self.unit),
+            Goal::RatioAtLeast(min) => format!("ratio ≥ {min}"),
+            Goal::RatioAtMost(max) => format!("ratio ≤ {max}"),
+            Goal::AtMost(max) => format!("≤ {} {}", number(max), self.unit),
         };
         let mut goals: Vec<_> = self.goal.map(describe).into_iter().collect();
-        if let Some(aim) = self.aim.map(describe) {
-            goals.push(format!("aim {}", aim.trim_start_matches("ratio ")));
+        if let Some(stretch_goal) = self.stretch_goal.map(describe) {
+            goals.push(format!("stretch goal {}", stretch_goal.trim_start_matches("ratio ")));
         }
         [
             format!("{}, {}", self.what, self.unit).trim_end_matches(", ").into(),
@@ -107,7 +107,7 @@ impl Figure {
             self.peer.map(number).unwrap_or_default(),
             ratio.unwrap_or_default(),
             goals.join(", "),
-            self.verdict().unwrap_or_default().into(),
+            self.result().unwrap_or_default().into(),
         ]
     }
 }
@@ -143,7 +143,7 @@ impl Display for Section {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { title, peer, figures, notes } = self;
         let peer = if peer.is_empty() { String::new() } else { format!(" (peer: {peer})") };
-        let mut table = Table::new(["", "ours", "peer", "ratio", "goal", "verdict"]);
+        let mut table = Table::new(["", "ours", "peer", "ratio", "goal", "result"]);
         for figure in figures {
             table.row(figure.cells().map(Into::into));
         }
@@ -182,22 +182,26 @@ mod tests {
     }
 
     #[test]
-    fn verdict_compares_the_figure_with_goal_and_aim() {
-        let figure = Figure::new("requests", "a second", 90.0).against(100.0);
-        for (goal, aim, expected) in [
+    fn result_compares_the_figure_with_goal_and_stretch_goal() {
+        let figure = Figure::new("requests", "per second", 90.0).against(100.0);
+        for (goal, stretch_goal, expected) in [
             (None, None, None),
             (Some(Goal::RatioAtLeast(0.9)), None, Some("reached")),
             (Some(Goal::RatioAtLeast(1.0)), None, Some("missed")),
             (Some(Goal::RatioAtMost(0.8)), None, Some("missed")),
             (Some(Goal::AtMost(90.0)), None, Some("reached")),
-            (Some(Goal::RatioAtLeast(0.8)), Some(Goal::RatioAtLeast(0.9)), Some("aim reached")),
+            (
+                Some(Goal::RatioAtLeast(0.8)),
+                Some(Goal::RatioAtLeast(0.9)),
+                Some("stretch goal reached"),
+            ),
             (Some(Goal::RatioAtLeast(0.8)), Some(Goal::RatioAtLeast(1.0)), Some("reached")),
-            (None, Some(Goal::RatioAtLeast(1.0)), Some("aim missed")),
+            (None, Some(Goal::RatioAtLeast(1.0)), Some("stretch goal missed")),
         ] {
-            let figure = Figure { goal, aim, ..figure.clone() };
-            assert_eq!(figure.verdict(), expected, "{figure:?}");
+            let figure = Figure { goal, stretch_goal, ..figure.clone() };
+            assert_eq!(figure.result(), expected, "{figure:?}");
         }
-        let unmeasured = Figure::new("puts", "a second", None).against(100.0);
-        assert_eq!(unmeasured.goal(Goal::AtMost(1.0)).verdict(), None);
+        let unmeasured = Figure::new("puts", "per second", None).against(100.0);
+        assert_eq!(unmeasured.goal(Goal::AtMost(1.0)).result(), None);
     }
 }

@@ -1,5 +1,5 @@
 //! Results of a closed loop: a number of clients, each of which sends its next request as soon as
-//! the last one is answered.
+//! it has the response to the last one.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use tokio::task::JoinSet;
 
 use super::spread::quantiles_ms;
 
-/// The last requests of a round are answered within this time after its end.
+/// The last requests of a round complete within this time after its end.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(15);
 /// How long a client waits after a failed request, so that it does not spin.
-const FAILURE_PAUSE: Duration = Duration::from_millis(10);
+const FAILURE_DELAY: Duration = Duration::from_millis(10);
 
 /// The results of one client or of many.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     /// How long the load lasted, in seconds.
     pub seconds: f64,
-    /// Complete answers.
-    pub answered: u64,
-    /// Answers in which the part of a process is missing.
+    /// Complete responses.
+    pub completed: u64,
+    /// Responses in which the part of a process is missing.
     pub partial: u64,
     /// Requests that were rejected because of a limit.
     pub rejected: u64,
@@ -28,9 +28,9 @@ pub struct Tally {
     pub failed: u64,
     /// The reason of the first failure.
     pub failure: Option<String>,
-    /// From each request to its complete answer, in microseconds.
+    /// From each request to its complete response, in microseconds.
     pub latencies: Vec<u32>,
-    /// The path of each answer through the nodes, if the client records it.
+    /// The path of each response through the nodes, if the client records it.
     pub paths: Vec<u64>,
 }
 
@@ -39,7 +39,7 @@ impl Tally {
     ///
     /// # Errors
     ///
-    /// When a request is not answered in time, or none is answered completely.
+    /// When a request times out, or no response is complete.
     pub async fn collect(mut clients: JoinSet<Self>, length: Duration) -> anyhow::Result<Self> {
         let mut tally = Self::default();
         let draining = async {
@@ -49,17 +49,18 @@ impl Tally {
             anyhow::Ok(())
         };
         let drained = tokio::time::timeout(length + DRAIN_DEADLINE, draining).await;
-        drained
-            .with_context(|| format!("requests unanswered {DRAIN_DEADLINE:?} after the round"))??;
+        drained.with_context(|| {
+            format!("requests still pending {DRAIN_DEADLINE:?} after the round")
+        })??;
         tally.seconds = length.as_secs_f64();
-        let reason = tally.failure.as_deref().unwrap_or("no answer was complete");
-        ensure!(tally.answered > 0, "nothing was answered in {length:?}: {reason}");
+        let reason = tally.failure.as_deref().unwrap_or("no response was complete");
+        ensure!(tally.completed > 0, "no request completed in {length:?}: {reason}");
         Ok(tally)
     }
 
-    /// Counts a complete answer.
-    pub fn answer(&mut self, latency: Duration) {
-        self.answered += 1;
+    /// Counts a complete response.
+    pub fn record(&mut self, latency: Duration) {
+        self.completed += 1;
         self.latencies.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
     }
 
@@ -67,18 +68,18 @@ impl Tally {
     pub async fn fail(&mut self, reason: impl ToString) {
         self.failed += 1;
         self.failure.get_or_insert_with(|| reason.to_string());
-        tokio::time::sleep(FAILURE_PAUSE).await;
+        tokio::time::sleep(FAILURE_DELAY).await;
     }
 
-    /// Complete answers per second.
+    /// Complete responses per second.
     pub fn rate(&self) -> f64 {
-        self.answered as f64 / self.seconds
+        self.completed as f64 / self.seconds
     }
 
     /// Adds another tally.
     pub fn merge(&mut self, other: &Self) {
         self.seconds += other.seconds;
-        self.answered += other.answered;
+        self.completed += other.completed;
         self.partial += other.partial;
         self.rejected += other.rejected;
         self.failed += other.failed;
@@ -92,10 +93,11 @@ impl Tally {
         quantiles_ms(&self.latencies, shares)
     }
 
-    /// A sentence about partial answers and failures, if there were any.
+    /// A sentence about partial responses and failures, if there were any.
     pub fn problems(&self) -> Option<String> {
         let reason = self.failure.as_deref().unwrap_or("none failed");
-        (self.partial + self.failed > 0)
-            .then(|| format!("{} answers partial, {} failed: {reason}", self.partial, self.failed))
+        (self.partial + self.failed > 0).then(|| {
+            format!("{} responses partial, {} failed: {reason}", self.partial, self.failed)
+        })
     }
 }

@@ -20,21 +20,22 @@ use tonic_health::ServingStatus;
 
 use super::process::Process;
 
-/// A relay that is not routed forwards to so many others at most.
+/// A relay that is not routed forwards to at most this many others.
 const NEXT_LIMIT: usize = 2;
 
-/// The answer of the last process of a routed relay: 64 bytes.
-pub const ROUTED_ANSWER: &str = "sixty-four bytes that several nodes store and one node returns::";
-const _: () = assert!(ROUTED_ANSWER.len() == 64);
+/// The response of the last process of a routed relay: 64 bytes.
+pub const ROUTED_RESPONSE: &str =
+    "sixty-four bytes that several nodes store and one node returns::";
+const _: () = assert!(ROUTED_RESPONSE.len() == 64);
 
 /// The subcommands of a benchmark that run a peer.
 #[derive(Clone, Debug, clap::Subcommand)]
 #[command(disable_help_subcommand = true)]
-pub enum Peer {
+pub enum PeerServer {
     /// One process of a relay
     #[command(hide = true)]
     Relay {
-        /// Its name in answers
+        /// Its name in responses
         name: String,
         /// Where it listens
         address: SocketAddr,
@@ -52,7 +53,7 @@ pub enum Peer {
     },
 }
 
-impl Peer {
+impl PeerServer {
     /// Starts the peer as a process.
     pub fn start(&self) -> anyhow::Result<Process> {
         match self {
@@ -127,23 +128,23 @@ impl Relay {
         Ok(client.forward(compat::Request { payload, hops }).await?.into_inner())
     }
 
-    /// Forwards along the path in the request. The answer names the processes that it passed, the
+    /// Forwards along the path in the request. The response names the processes that it passed, the
     /// last one first.
     async fn route(&self, request: compat::Request) -> Result<compat::Response, Status> {
         let compat::Request { payload, mut hops } = request;
-        let mut answer = match hops.pop().map(|next| next.parse::<usize>()) {
-            None => compat::Response { result: ROUTED_ANSWER.into(), hops: Vec::new() },
+        let mut response = match hops.pop().map(|next| next.parse::<usize>()) {
+            None => compat::Response { result: ROUTED_RESPONSE.into(), hops: Vec::new() },
             Some(Ok(next)) if next < self.next.len() => {
                 self.forward_to(next, payload, hops).await?
             }
             Some(_) => return Err(Status::invalid_argument("hops: no such process")),
         };
-        answer.hops.push((*self.name).to_owned());
-        Ok(answer)
+        response.hops.push((*self.name).to_owned());
+        Ok(response)
     }
 
     /// Forwards to all others, and joins their results as the overlay does.
-    async fn spread(&self, request: compat::Request) -> Result<compat::Response, Status> {
+    async fn fan_out(&self, request: compat::Request) -> Result<compat::Response, Status> {
         let compat::Request { payload, mut hops } = request;
         let name = &*self.name;
         let is_first = hops.is_empty();
@@ -155,9 +156,9 @@ impl Relay {
                 return Ok(compat::Response { result, hops: passed });
             }
             1 => {
-                let answer = self.forward_to(0, payload, hops).await?;
-                passed.extend(answer.hops);
-                format!("{name}|{}", answer.result)
+                let response = self.forward_to(0, payload, hops).await?;
+                passed.extend(response.hops);
+                format!("{name}|{}", response.result)
             }
             _ => {
                 let (first, second) = tokio::try_join!(
@@ -182,9 +183,9 @@ impl OverlayNode for Relay {
         request: Request<compat::Request>,
     ) -> Result<Response<compat::Response>, Status> {
         let request = request.into_inner();
-        let answer =
-            if self.routed { self.route(request).await } else { self.spread(request).await };
-        answer.map(Response::new)
+        let response =
+            if self.routed { self.route(request).await } else { self.fan_out(request).await };
+        response.map(Response::new)
     }
 
     async fn get_metrics(

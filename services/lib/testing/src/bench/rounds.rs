@@ -1,5 +1,5 @@
 //! Several loads take turns in short rounds, so that a slow moment of the machine affects all of
-//! them. Each keeps its results and the processor time that its servers used.
+//! them. Each keeps its results and the CPU time that its servers used.
 
 use std::thread;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const SATURATED: f64 = 0.9;
 pub struct Rounds {
     servers: Vec<(String, u32)>,
     tallies: Vec<Tally>,
-    /// Processor time of each server, then of this program, then of the whole machine.
+    /// CPU time of each server, then of this program, then of the whole machine.
     used: Vec<Duration>,
 }
 
@@ -35,18 +35,18 @@ impl Rounds {
         &mut self,
         round: impl Future<Output = anyhow::Result<Tally>>,
     ) -> anyhow::Result<()> {
-        let before = self.processor_times()?;
+        let before = self.cpu_times()?;
         self.tallies.push(round.await?);
-        let after = self.processor_times()?;
+        let after = self.cpu_times()?;
         for (used, (before, after)) in self.used.iter_mut().zip(before.into_iter().zip(after)) {
             *used += after.saturating_sub(before);
         }
         Ok(())
     }
 
-    fn processor_times(&self) -> anyhow::Result<Vec<Duration>> {
+    fn cpu_times(&self) -> anyhow::Result<Vec<Duration>> {
         let pids = self.servers.iter().map(|(_, pid)| *pid).chain([std::process::id()]);
-        pids.map(usage::ticking_time).chain([usage::machine_time()]).collect()
+        pids.map(usage::cpu_time_in_ticks).chain([usage::machine_time()]).collect()
     }
 
     /// The number of rounds.
@@ -59,20 +59,20 @@ impl Rounds {
         self.tallies.last()
     }
 
-    /// Answers per second of each round.
+    /// Responses per second of each round.
     pub fn rates(&self) -> Vec<f64> {
         self.tallies.iter().map(Tally::rate).collect()
     }
 
-    /// Answers per second of the median round.
+    /// Responses per second of the median round.
     pub fn rate(&self) -> f64 {
         Spread::of(self.rates()).median
     }
 
-    /// Answers per second, beside those of a peer whose rounds took turns with these.
-    pub fn beside(&self, peer: &Self, what: &str) -> Figure {
+    /// Responses per second, beside those of a peer whose rounds took turns with these.
+    pub fn compare_with(&self, peer: &Self, what: &str) -> Figure {
         let ratio = Spread::of_ratios(&self.rates(), &peer.rates());
-        Figure::new(what, "a second", self.rate()).against(peer.rate()).by_rounds(ratio)
+        Figure::new(what, "per second", self.rate()).against(peer.rate()).by_rounds(ratio)
     }
 
     /// All rounds together.
@@ -82,11 +82,11 @@ impl Rounds {
         sum
     }
 
-    /// Microseconds of processor time per answer: of all servers, and of this program.
+    /// Microseconds of CPU time per response: of all servers, and of this program.
     pub fn cost_us(&self) -> [f64; 2] {
-        let answered = self.sum().answered as f64;
+        let completed = self.sum().completed as f64;
         let (servers, others) = self.used.split_at(self.servers.len());
-        [servers.iter().sum(), others[0]].map(|used: Duration| used.as_secs_f64() * 1e6 / answered)
+        [servers.iter().sum(), others[0]].map(|used: Duration| used.as_secs_f64() * 1e6 / completed)
     }
 
     /// A sentence about the cores that were used, what limits the rate, and what went wrong.

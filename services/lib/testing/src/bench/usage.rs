@@ -1,4 +1,4 @@
-//! Memory and processor time of processes, read from Linux's `/proc`.
+//! Memory and CPU time of processes, read from Linux's `/proc`.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use anyhow::Context as _;
 
 use super::process::Process;
 
-/// Linux counts processor time in ticks of this length on every architecture that we build for.
+/// Linux counts CPU time in ticks of this length on every architecture that we build for.
 const TICK: Duration = Duration::from_millis(10);
 
 /// The memory of a process, in MiB.
@@ -41,7 +41,7 @@ pub fn largest_memory<'a>(
     Ok(largest)
 }
 
-/// The most memory that was ever resident in a process, in MiB.
+/// The peak resident memory of a process, in MiB.
 pub fn peak_memory(pid: u32) -> anyhow::Result<f64> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).context(path)?;
@@ -54,13 +54,13 @@ fn mebibytes(text: &str, field: &str) -> Option<f64> {
     Some(kibibytes / 1024.0)
 }
 
-/// The processor time of a process: in nanoseconds where the kernel keeps them, else in ticks.
+/// The CPU time of a process: in nanoseconds where the kernel keeps them, else in ticks.
 pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
-    scheduled_time(pid).map_or_else(|| ticking_time(pid), Ok)
+    scheduled_time(pid).map_or_else(|| cpu_time_in_ticks(pid), Ok)
 }
 
-/// The processor time of a process in ticks, including threads that have ended.
-pub fn ticking_time(pid: u32) -> anyhow::Result<Duration> {
+/// The CPU time of a process in ticks, including threads that have ended.
+pub fn cpu_time_in_ticks(pid: u32) -> anyhow::Result<Duration> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).context(path)?;
     ticks(&text).map(|ticks| TICK * ticks).context("no times in stat")
@@ -85,7 +85,7 @@ fn scheduled_time(pid: u32) -> Option<Duration> {
     Some(Duration::from_nanos(nanos))
 }
 
-/// The processor time of the whole machine, including what its hypervisor took away.
+/// The CPU time of the whole machine, including steal time.
 pub fn machine_time() -> anyhow::Result<Duration> {
     let text = fs::read_to_string("/proc/stat").context("/proc/stat")?;
     busy_ticks(&text).map(|ticks| TICK * ticks).context("no times in /proc/stat")

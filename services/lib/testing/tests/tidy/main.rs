@@ -81,8 +81,7 @@ fn violations(path: &str, text: &str) -> Vec<String> {
     let is_product = path.contains("/src/") && !path.starts_with("services/lib/testing/");
     let mut must_be_portable = is_product && !path.starts_with("services/lib/chassis/src/platform");
     let mut violations = Vec::new();
-    let mut report =
-        |at: usize, what: &str| violations.push(format!("{path}:{}: {what}", at + 1));
+    let mut report = |at: usize, what: &str| violations.push(format!("{path}:{}: {what}", at + 1));
     if lines.len() > FILE_LINES {
         report(FILE_LINES, &format!("more than {FILE_LINES} lines in a file"));
     }

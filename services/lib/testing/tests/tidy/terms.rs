@@ -2,7 +2,7 @@
 
 /// Words to avoid, and what to write instead. They match in any case, also as a plural and inside
 /// an identifier.
-const REPLACED: [(&str, &str); 33] = [
+const REPLACED: [(&str, &str); 32] = [
     ("ballot", "hard state or vote"),
     ("bereft", "lost its leader"),
     ("diary", "event log"),
@@ -20,7 +20,6 @@ const REPLACED: [(&str, &str); 33] = [
     ("liar", "byzantine node"),
     ("mend", "heal"),
     ("mended", "healed"),
-    ("occurrence", "event"),
     ("old client", "legacy client"),
     ("ordinal", "sequence number"),
     ("original lab", "the course document"),

@@ -29,15 +29,15 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
 
 /// A fast network with several partitions and crashes per second.
 fn unstable() -> FaultProfile {
-    let rate = |between, lasting| FaultRate { between: ms(between), lasting: ms(lasting) };
+    let rate = |between, lasting| FaultRate { interval: ms(between), duration: ms(lasting) };
     FaultProfile {
         latency: ms(1)..=ms(8),
-        straggling: 0.02,
-        straggler: ms(600),
+        spike_probability: 0.02,
+        max_latency: ms(600),
         loss: 0.01,
-        repetition: 0.05,
+        duplication: 0.05,
         hint: 0.5,
-        cuts: Some(rate(700, 500)),
+        partitions: Some(rate(700, 500)),
         crashes: Some(rate(700, 150)),
         pauses: Some(rate(1_500, 400)),
         ..FaultProfile::mild()

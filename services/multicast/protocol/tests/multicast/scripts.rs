@@ -26,7 +26,7 @@ pub(crate) struct Script {
 impl Scenario for Script {
     type Protocol = Multicast;
 
-    fn make(node: NodeId, _: Vec<()>, _: u64) -> Multicast {
+    fn create(node: NodeId, _: Vec<()>, _: u64) -> Multicast {
         // Each start has a later incarnation than the one before.
         static STARTS: AtomicU64 = AtomicU64::new(1);
         Multicast::new(config(node, 3, STARTS.fetch_add(1, Ordering::Relaxed)))

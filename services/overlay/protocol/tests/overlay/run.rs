@@ -98,12 +98,12 @@ impl Run {
         self.simulator.heal();
         // The last requests have timeouts for a normal network.
         let healthy = FaultProfile {
-            straggling: 0.0,
+            spike_probability: 0.0,
             latency: self.profile.latency.clone(),
-            ..FaultProfile::calm()
+            ..FaultProfile::reliable()
         };
         self.simulator
-            .set_fault_profile(FaultProfile { repetition: self.profile.repetition, ..healthy });
+            .set_fault_profile(FaultProfile { duplication: self.profile.duplication, ..healthy });
         let recovered_at =
             DURATION + MAX_LATENCY + self.config.failure_timeout + 3 * self.config.heartbeat;
         self.run_until(recovered_at);

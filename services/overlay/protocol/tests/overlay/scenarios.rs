@@ -45,14 +45,14 @@ pub(crate) struct OverlayScenario<const ACTIVE: usize, const QUEUE: usize> {
 impl<const ACTIVE: usize, const QUEUE: usize> Scenario for OverlayScenario<ACTIVE, QUEUE> {
     type Protocol = Overlay;
 
-    fn make(me: NodeId, _: Vec<std::convert::Infallible>, seed: u64) -> Overlay {
+    fn create(me: NodeId, _: Vec<std::convert::Infallible>, seed: u64) -> Overlay {
         let (heartbeat, failure_timeout) = (ms(500), ms(2_000));
         let (active_limit, queue_limit) = (ACTIVE, QUEUE);
         let config = Config { me, active_limit, queue_limit, heartbeat, failure_timeout };
         Overlay::new(config, Topology::two_hosts(), &mut StdRng::seed_from_u64(seed))
     }
 
-    fn named(name: &str) -> Option<NodeId> {
+    fn find_node(name: &str) -> Option<NodeId> {
         Topology::two_hosts().named(name)
     }
 
@@ -96,7 +96,7 @@ impl<const ACTIVE: usize, const QUEUE: usize> Scenario for OverlayScenario<ACTIV
         Ok(true)
     }
 
-    fn react(&mut self, simulator: &mut Simulator<Overlay>, step: Step<Overlay>) {
+    fn on_step(&mut self, simulator: &mut Simulator<Overlay>, step: Step<Overlay>) {
         for notification in step.notifications {
             let Notification::Work(request_id, operation, part) = notification else { continue };
             let result = work(operation, &part);

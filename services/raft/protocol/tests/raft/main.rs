@@ -41,7 +41,7 @@ fn ms(milliseconds: u64) -> Duration {
 
 fn faults(name: &str) -> FaultProfile {
     match name {
-        "calm" => FaultProfile::calm(),
+        "calm" => FaultProfile::reliable(),
         "mild" => FaultProfile::mild(),
         "harsh" => FaultProfile::harsh(),
         _ => unstable(),
@@ -64,15 +64,15 @@ fn scenario(name: &str, seed: u64) -> Scenario {
 
 /// A fast network with several partitions and crashes per second.
 fn unstable() -> FaultProfile {
-    let rate = |between, lasting| FaultRate { between: ms(between), lasting: ms(lasting) };
+    let rate = |between, lasting| FaultRate { interval: ms(between), duration: ms(lasting) };
     FaultProfile {
         latency: ms(1)..=ms(8),
-        straggling: 0.02,
-        straggler: ms(400),
+        spike_probability: 0.02,
+        max_latency: ms(400),
         loss: 0.02,
-        repetition: 0.05,
+        duplication: 0.05,
         hint: 0.3,
-        cuts: Some(rate(400, 400)),
+        partitions: Some(rate(400, 400)),
         crashes: Some(rate(700, 150)),
         pauses: Some(rate(1_500, 200)),
         sync: ms(0)..=ms(3),
@@ -161,7 +161,7 @@ fn guarantees_hold_when_new_leaders_are_isolated() {
 /// Counts the clusters with stale reads while leaders are isolated and clocks drift apart.
 fn stale_reads(drift_ppm: u32, count: u64) -> usize {
     let has_stale_read = |seed: &u64| {
-        let faults = FaultProfile { drift_ppm, ..FaultProfile::calm() };
+        let faults = FaultProfile { drift_ppm, ..FaultProfile::reliable() };
         let scenario = Scenario::generate(*seed, faults.clone());
         let (voters, clients, election, pending_limit) = (3, 16, ms(150), 100);
         let scenario = Scenario {
@@ -194,7 +194,7 @@ fn cluster_elects_a_leader_although_its_disks_are_slower_than_the_election_timeo
             Raft::new(Config::new(me), simulation::initial_members(5), records, random)
         };
         let mut simulator = Simulator::new(seed, (1..=5).map(NodeId), make);
-        let slow_disks = FaultProfile { sync: ms(400)..=ms(600), ..FaultProfile::calm() };
+        let slow_disks = FaultProfile { sync: ms(400)..=ms(600), ..FaultProfile::reliable() };
         simulator.set_fault_profile(slow_disks);
         simulator.run_until(ms(60_000), |_, _| ());
         let stats = simulator.nodes().map(|(_, raft)| raft.stats());

@@ -62,7 +62,7 @@ enum Detail {
 impl<const INITIAL_MEMBERS: u64> Scenario for Script<INITIAL_MEMBERS> {
     type Protocol = Raft;
 
-    fn make(me: NodeId, records: Vec<Record>, seed: u64) -> Raft {
+    fn create(me: NodeId, records: Vec<Record>, seed: u64) -> Raft {
         let known = me.0 <= INITIAL_MEMBERS;
         let initial_members =
             if known { initial_members(INITIAL_MEMBERS) } else { Configuration::default() };
@@ -188,7 +188,7 @@ impl<const INITIAL_MEMBERS: u64> Script<INITIAL_MEMBERS> {
         let hidden = hidden.into_iter().chain(["timeout Flush", "timeout Heart", "timeout Commit"]);
         let hidden =
             hidden.chain(["notify ConfigurationCommitted", "notify KeysChanged", "! link to"]);
-        let mut hidden = hidden.chain(["! stopped to", "! in vain to"]);
+        let mut hidden = hidden.chain(["! dropped (partition) to", "! dropped (node down) to"]);
         !hidden.any(has)
     }
 

@@ -162,7 +162,7 @@ impl Simulation {
         };
         let servers = (1..=scenario.voters).map(NodeId).collect::<Vec<_>>();
         let mut simulator = Simulator::new(seed, servers.clone(), make);
-        simulator.set_tear(tear);
+        simulator.set_torn_write(tear);
         simulator.set_fault_profile(scenario.faults.clone());
         let random = simulator.random();
         let next_change = ms(random.random_range(500..1_500));
@@ -235,8 +235,8 @@ impl Simulation {
     fn prepare_early_election(&mut self, leader: NodeId) {
         let others = self.servers.iter().copied().filter(|server| *server != leader);
         let others = others.collect::<Vec<_>>();
-        self.simulator.cut(leader, others[0]);
-        self.simulator.cut(others[0], leader);
+        self.simulator.partition_one_way(leader, others[0]);
+        self.simulator.partition_one_way(others[0], leader);
         self.run_clients_for(ms(300), ms(2));
         for other in &others[1..] {
             self.simulator.crash(*other);
@@ -394,9 +394,15 @@ impl Simulation {
 
     fn recover(&mut self) {
         self.simulator.heal();
-        let FaultProfile { latency, repetition, sync, drift_ppm, .. } =
+        let FaultProfile { latency, duplication: repetition, sync, drift_ppm, .. } =
             self.scenario.faults.clone();
-        let healthy = FaultProfile { latency, repetition, sync, drift_ppm, ..FaultProfile::calm() };
+        let healthy = FaultProfile {
+            latency,
+            duplication: repetition,
+            sync,
+            drift_ppm,
+            ..FaultProfile::reliable()
+        };
         self.simulator.set_fault_profile(healthy);
         (self.scenario.changes_members, self.scenario.adversarial) = (false, false);
         self.isolation = None;

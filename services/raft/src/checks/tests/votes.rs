@@ -3,48 +3,48 @@
 use serde_json::json;
 
 use super::{RaftChecks, follower, restarted, with};
-use testing::checks::Stage;
+use testing::checks::CheckHarness;
 
 #[test]
 fn changed_or_withdrawn_vote_is_reported() {
     for vote in [json!(3), json!(null)] {
-        let mut stage = Stage::new(RaftChecks::default());
-        stage.see(&with(follower(1, 5, 2, [1, 1]), "vote", json!(null)));
-        stage.see(&follower(1, 5, 2, [1, 1]));
-        stage.pass(10);
-        stage.see(&follower(1, 5, 2, [1, 2]));
+        let mut stage = CheckHarness::new(RaftChecks::default());
+        stage.observe(&with(follower(1, 5, 2, [1, 1]), "vote", json!(null)));
+        stage.observe(&follower(1, 5, 2, [1, 1]));
+        stage.advance(10);
+        stage.observe(&follower(1, 5, 2, [1, 2]));
         stage.assert_passed("raft/one-vote");
-        stage.see(&with(follower(1, 5, 2, [1, 2]), "vote", vote));
+        stage.observe(&with(follower(1, 5, 2, [1, 2]), "vote", vote));
         stage.assert_failed("raft/one-vote", &["raft/1", "voted in term 5 for 2 at"]);
     }
 }
 
 #[test]
 fn vote_may_change_in_another_term() {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&follower(1, 5, 2, [1, 1]));
-    stage.see(&with(follower(1, 6, 3, [1, 1]), "leader", json!(null)));
-    stage.see(&with(follower(1, 7, 3, [1, 1]), "vote", json!(null)));
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&follower(1, 5, 2, [1, 1]));
+    stage.observe(&with(follower(1, 6, 3, [1, 1]), "leader", json!(null)));
+    stage.observe(&with(follower(1, 7, 3, [1, 1]), "vote", json!(null)));
     stage.assert_none_failed();
 }
 
 /// Server 1 shows a vote once or twice, restarts, and shows another vote.
-fn vote_over_a_restart(shown: u64, ran: bool, last: u64) -> Stage {
-    let mut stage = Stage::new(RaftChecks::default());
-    stage.see(&follower(3, 5, 2, [1, 1]));
+fn vote_over_a_restart(shown: u64, ran: bool, last: u64) -> CheckHarness {
+    let mut stage = CheckHarness::new(RaftChecks::default());
+    stage.observe(&follower(3, 5, 2, [1, 1]));
     for number in 0..shown {
-        stage.see(&with(follower(1, 5, 2, [1, 1]), "ignored", number.into()));
-        stage.pass(50);
+        stage.observe(&with(follower(1, 5, 2, [1, 1]), "ignored", number.into()));
+        stage.advance(50);
     }
-    stage.pass(5_000);
+    stage.advance(5_000);
     let again = with(follower(1, 5, 2, [0, last]), "vote", 3.into());
     let again = restarted(again, &stage);
-    stage.see(&again);
-    stage.pass(5_000);
+    stage.observe(&again);
+    stage.advance(5_000);
     if ran {
-        stage.see(&follower(3, 5, 2, [1, 2]));
+        stage.observe(&follower(3, 5, 2, [1, 2]));
     }
-    stage.pass(1_000);
+    stage.advance(1_000);
     stage
 }
 

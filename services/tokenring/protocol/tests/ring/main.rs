@@ -49,8 +49,8 @@ fn fencing_tokens_are_unique_with_extreme_faults() {
 /// With crashes as the only fault, the lock gives mutual exclusion even without fencing tokens.
 #[test]
 fn one_client_at_a_time_holds_the_lock_while_nodes_crash() {
-    let crashes = Some(FaultRate { between: ms(700), lasting: ms(400) });
-    let network = FaultProfile { latency: ms(1)..=ms(10), hint: 1.0, ..FaultProfile::calm() };
+    let crashes = Some(FaultRate { interval: ms(700), duration: ms(400) });
+    let network = FaultProfile { latency: ms(1)..=ms(10), hint: 1.0, ..FaultProfile::reliable() };
     let faults = FaultProfile { crashes, drift_ppm: 200, sync: ms(0)..=ms(20), ..network };
     assert_guarantees(&faults, 0..SEEDS, true);
 }

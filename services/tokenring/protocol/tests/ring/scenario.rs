@@ -30,7 +30,7 @@ pub(crate) struct Script {
 impl Scenario for Script {
     type Protocol = TokenRing;
 
-    fn make(me: NodeId, records: Vec<u64>, _: u64) -> TokenRing {
+    fn create(me: NodeId, records: Vec<u64>, _: u64) -> TokenRing {
         let (heartbeat, token_timeout, grace) = (ms(500), ms(2_000), ms(300));
         TokenRing::new(Config { me, ring: ring(3), heartbeat, token_timeout, grace }, &records)
     }

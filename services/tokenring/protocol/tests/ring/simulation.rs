@@ -96,7 +96,7 @@ impl Simulation {
     /// Ends all faults, and checks that all clients are served and the ring converges.
     pub(crate) fn recover(&mut self) {
         self.simulator.heal();
-        self.simulator.set_fault_profile(FaultProfile::calm());
+        self.simulator.set_fault_profile(FaultProfile::reliable());
         let end = self.simulator.now() + RECOVERY;
         while !self.has_converged() {
             assert!(self.simulator.now() < end, "{:#?} {:?}", self.views(), self.pending);

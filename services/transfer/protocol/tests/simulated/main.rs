@@ -40,18 +40,19 @@ fn run(simulator: &mut Simulator<Node>, until: f64, count: usize, done: &mut BTr
 }
 
 fn harsh_faults() -> FaultProfile {
-    let fault_rate =
-        |between, lasting| Some(FaultRate { between: seconds(between), lasting: seconds(lasting) });
+    let fault_rate = |between, lasting| {
+        Some(FaultRate { interval: seconds(between), duration: seconds(lasting) })
+    };
     FaultProfile {
         latency: seconds(0.001)..=seconds(0.02),
-        straggling: 0.01,
-        straggler: seconds(0.5),
+        spike_probability: 0.01,
+        max_latency: seconds(0.5),
         loss: 0.1,
-        repetition: 0.1,
+        duplication: 0.1,
         crashes: fault_rate(0.5, 0.3),
-        cuts: fault_rate(1.0, 0.5),
+        partitions: fault_rate(1.0, 0.5),
         pauses: fault_rate(1.0, 0.3),
-        ..FaultProfile::calm()
+        ..FaultProfile::reliable()
     }
 }
 
@@ -140,7 +141,7 @@ fn simulate_bottleneck(rate: f64, rtt: f64, loss: f64, clients: &[NodeId]) -> Si
     // A round trip has three legs: to the bottleneck, through it, and back.
     let latency = seconds(rtt / 3.0);
     let loss = loss / 2.0;
-    let profile = FaultProfile { latency: latency..=latency, loss, ..FaultProfile::calm() };
+    let profile = FaultProfile { latency: latency..=latency, loss, ..FaultProfile::reliable() };
     simulator.set_fault_profile(profile);
     simulator
 }
@@ -178,7 +179,7 @@ struct Script;
 impl Scenario for Script {
     type Protocol = Node;
 
-    fn make(node: NodeId, records: Vec<DiskRecord>, seed: u64) -> Node {
+    fn create(node: NodeId, records: Vec<DiskRecord>, seed: u64) -> Node {
         Node::new(node, Setup::put(3_000), records, seed)
     }
 

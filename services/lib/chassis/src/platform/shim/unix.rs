@@ -1,5 +1,5 @@
 //! The shim on Linux and macOS. It runs one command after the other, each in a process group of
-//! its own. Its standard input is a socket for orders and results.
+//! its own. Its standard input is a socket for requests and results.
 
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -20,7 +20,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 
-use super::{CHECK_INTERVAL, Cause, Event, Launch, Order, Output, PIPE_BYTES, json_line};
+use super::{CHECK_INTERVAL, Cause, Event, Launch, Output, PIPE_BYTES, ShimRequest, json_line};
 
 /// The shell for command lines.
 pub const SHELL: &str = "/bin/sh";
@@ -31,13 +31,13 @@ pub const INHERITED: &[&str] = &["HOME", "LANG", "LC_ALL", "PATH", "TMPDIR", "TZ
 pub const HAS_LIMITS: bool = cfg!(target_os = "linux");
 
 /// The shims of this process. Locked while one starts, so that it is not taken for an orphan.
-static GUARDIANS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+static SHIMS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// A shim, as its parent uses it.
 #[derive(Debug)]
 pub struct Shim {
     child: Child,
-    orders: OwnedWriteHalf,
+    requests: OwnedWriteHalf,
     results: tokio::io::Lines<tokio::io::BufReader<OwnedReadHalf>>,
     /// The standard output and error.
     pipes: [pipe::Receiver; 2],
@@ -51,7 +51,7 @@ impl Shim {
     pub fn start() -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let (results, orders) = tokio::net::UnixStream::from_std(ours)?.into_split();
+        let (results, requests) = tokio::net::UnixStream::from_std(ours)?.into_split();
         let ((output, output_end), (error, error_end)) = (io::pipe()?, io::pipe()?);
         let receiver = pipe::Receiver::from_owned_fd;
         let pipes = [receiver(output.into())?, receiver(error.into())?];
@@ -62,15 +62,15 @@ impl Shim {
         // Otherwise mimalloc maps a gigabyte at once, which counts towards the limit of memory.
         command.env("MIMALLOC_ARENA_EAGER_COMMIT", "0");
         command.stdin(OwnedFd::from(theirs)).stdout(output_end).stderr(error_end);
-        let mut shims = GUARDIANS.lock().expect("no holder panics");
+        let mut shims = SHIMS.lock().expect("not poisoned");
         let child = command.spawn()?;
         shims.push(Pid::from_child(&child));
-        Ok(Self { child, orders, results: tokio::io::BufReader::new(results).lines(), pipes })
+        Ok(Self { child, requests, results: tokio::io::BufReader::new(results).lines(), pipes })
     }
 
-    /// Sends an order. An error means that the shim has died.
-    pub async fn order(&mut self, order: &Order) -> io::Result<()> {
-        self.orders.write_all(&json_line(order)?).await
+    /// Sends a request. An error means that the shim has died.
+    pub async fn send(&mut self, request: &ShimRequest) -> io::Result<()> {
+        self.requests.write_all(&json_line(request)?).await
     }
 
     /// Waits for the end of the command, or for output if that is wanted. It is cancel safe. An
@@ -89,9 +89,9 @@ impl Shim {
         }
     }
 
-    /// Returns the next piece of the output that a command has left after its end.
+    /// Returns the next chunk of the output that a command has left after its end.
     pub async fn remaining_output(&mut self) -> Option<Output> {
-        // Asks the pipes themselves, because the runtime may not have noticed the last output yet.
+        // Reads the pipes directly, because the runtime may not have detected the last output yet.
         self.read(false).or_else(|_| self.read(true)).ok()
     }
 
@@ -107,7 +107,7 @@ impl Shim {
     /// Ends a shim that has failed, and the processes that it has left behind.
     pub async fn kill(mut self) {
         let killing = tokio::task::spawn_blocking(move || {
-            let mut shims = GUARDIANS.lock().expect("no holder panics");
+            let mut shims = SHIMS.lock().expect("not poisoned");
             shims.retain(|&pid| pid != Pid::from_child(&self.child));
             // It may have ended already.
             let _ = self.child.kill();
@@ -185,9 +185,9 @@ pub(crate) fn run() -> ExitCode {
         adopt_orphans();
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let (commands, receiver) = sync_channel(1);
-        let (current, orders) = (Arc::new(Current::default()), socket.try_clone()?);
+        let (current, requests) = (Arc::new(Current::default()), socket.try_clone()?);
         let controlled = current.clone();
-        thread::Builder::new().spawn(move || controlled.control(orders, &commands))?;
+        thread::Builder::new().spawn(move || controlled.control(requests, &commands))?;
         current.serve(socket, &receiver)
     };
     match serve() {
@@ -227,7 +227,7 @@ impl State {
         self.check();
     }
 
-    /// Enforces what is due.
+    /// Enforces the lease, the time limit and the grace period.
     fn check(&mut self) {
         if self.lease_end == 0 {
             // No command runs.
@@ -255,19 +255,19 @@ impl State {
 
 impl Current {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock().expect("not poisoned")
     }
 
-    /// Follows orders until the parent closes the socket, and then stops the command.
-    fn control(&self, orders: UnixStream, commands: &SyncSender<Started>) {
-        let mut orders = BufReader::new(orders);
+    /// Executes requests until the parent closes the socket, and then stops the command.
+    fn control(&self, requests: UnixStream, commands: &SyncSender<Started>) {
+        let mut requests = BufReader::new(requests);
         let (mut line, mut is_timed) = (Vec::new(), false);
         loop {
-            match orders.read_until(b'\n', &mut line) {
+            match requests.read_until(b'\n', &mut line) {
                 Ok(1..) => match serde_json::from_slice(&line) {
-                    Ok(order) => {
+                    Ok(request) => {
                         line.clear();
-                        self.follow(order, commands);
+                        self.execute(request, commands);
                     }
                     Err(_) => break,
                 },
@@ -282,7 +282,7 @@ impl Current {
                 is_timed = is_busy;
                 let timeout = is_busy.then_some(CHECK_INTERVAL);
                 // Fails on macOS if the parent has closed the socket.
-                if orders.get_ref().set_read_timeout(timeout).is_err() {
+                if requests.get_ref().set_read_timeout(timeout).is_err() {
                     break;
                 }
             }
@@ -290,9 +290,9 @@ impl Current {
         self.state().stop(Cause::Lease, 0);
     }
 
-    fn follow(&self, order: Order, commands: &SyncSender<Started>) {
-        match order {
-            Order::Run(launch) => {
+    fn execute(&self, request: ShimRequest, commands: &SyncSender<Started>) {
+        match request {
+            ShimRequest::Run(launch) => {
                 let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms() + limit);
                 let child = start(&launch);
                 let group = child.as_ref().ok().map(Pid::from_child);
@@ -302,19 +302,19 @@ impl Current {
                 // The other thread receives until this one ends.
                 let _ = commands.send((launch, child));
             }
-            Order::Renew(lease_end) => {
+            ShimRequest::Renew(lease_end) => {
                 let mut state = self.state();
-                // It may have ended while this process was frozen.
+                // It may have ended while this process was paused.
                 state.check();
                 if state.lease_end > 0 && state.stopped != Some(Cause::Lease) {
-                    // 1 has passed, and 0 means that no command runs.
+                    // 0 means that no command runs, so an expired lease is stored as 1.
                     state.lease_end = lease_end.max(1);
                 }
             }
-            Order::Stop => {
+            ShimRequest::Stop => {
                 let mut state = self.state();
                 let grace_ms = state.grace_ms;
-                state.stop(Cause::Order, grace_ms);
+                state.stop(Cause::StopRequest, grace_ms);
             }
         }
     }
@@ -324,7 +324,7 @@ impl Current {
         for (launch, child) in commands {
             let status = child.and_then(|child| self.finish(child));
             let State { stopped, .. } = std::mem::take(&mut *self.state());
-            results.write_all(&json_line(&launch.ended(status.map(exit_code), stopped))?)?;
+            results.write_all(&json_line(&launch.exit(status.map(exit_code), stopped))?)?;
         }
         Ok(())
     }

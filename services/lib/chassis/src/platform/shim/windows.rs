@@ -1,6 +1,6 @@
 //! The shim on Windows. It runs a single command, in a job object that it joins first, so that
 //! no process can start outside the job. Windows ends all processes of the job when the shim
-//! ends in any way. Orders arrive on its standard input, and the result leaves by a named pipe.
+//! ends in any way. It reads requests from standard input, and writes the result to a named pipe.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write as _};
@@ -16,7 +16,9 @@ use tokio::io::{
 use tokio::net::windows::named_pipe::{NamedPipeServer, ServerOptions};
 use tokio::process::{Child, ChildStdin};
 
-use super::{CHECK_INTERVAL, Cause, Ended, Event, Launch, Order, Output, PIPE_BYTES, json_line};
+use super::{
+    CHECK_INTERVAL, Cause, CommandExit, Event, Launch, Output, PIPE_BYTES, ShimRequest, json_line,
+};
 use crate::platform::windows::{
     KILLED, detach_from_terminal, end_children_with_this_process, join_new_job,
 };
@@ -31,13 +33,13 @@ pub const INHERITED: &[&str] =
 /// Whether [`Launch::memory`] and [`Launch::processes`] are enforced.
 pub const HAS_LIMITS: bool = false;
 /// The variable with the name of the pipe for the result.
-const RESULT_PIPE: &str = "GUARDIAN_RESULT_PIPE";
+const RESULT_PIPE: &str = "SHIM_RESULT_PIPE";
 
 /// A shim, as its parent uses it.
 #[derive(Debug)]
 pub struct Shim {
     child: Child,
-    orders: ChildStdin,
+    requests: ChildStdin,
     result: Lines<BufReader<NamedPipeServer>>,
 }
 
@@ -54,20 +56,20 @@ impl Shim {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         detach_from_terminal(&mut command);
         let mut child = tokio::process::Command::from(command).spawn()?;
-        let orders = child.stdin.take().expect("it is piped");
-        Ok(Self { child, orders, result: BufReader::new(pipe).lines() })
+        let requests = child.stdin.take().expect("it is piped");
+        Ok(Self { child, requests, result: BufReader::new(pipe).lines() })
     }
 
-    /// Sends an order. An error means that the shim has died.
-    pub async fn order(&mut self, order: &Order) -> io::Result<()> {
-        if let Order::Run(_) = order {
+    /// Sends a request. An error means that the shim has died.
+    pub async fn send(&mut self, request: &ShimRequest) -> io::Result<()> {
+        if let ShimRequest::Run(_) = request {
             tokio::select! {
                 connected = self.result.get_ref().get_ref().connect() => connected?,
                 _ = self.child.wait() => return Err(ErrorKind::UnexpectedEof.into()),
             }
         }
-        // The shim may have just ended with its command. `next` notices if it has died instead.
-        let _ = self.orders.write_all(&json_line(order)?).await;
+        // The shim may have just ended with its command. `next` detects if it has died instead.
+        let _ = self.requests.write_all(&json_line(request)?).await;
         Ok(())
     }
 
@@ -76,11 +78,11 @@ impl Shim {
     pub async fn next(&mut self, wants_output: bool) -> io::Result<Event> {
         tokio::select! {
             line = self.result.next_line() => Event::from_result(line?),
-            Some(piece) = read_either(&mut self.child), if wants_output => Ok(Event::Output(piece)),
+            Some(chunk) = read_either(&mut self.child), if wants_output => Ok(Event::Output(chunk)),
         }
     }
 
-    /// Returns the next piece of the output that a command has left after its end. The pipes close
+    /// Returns the next chunk of the output that a command has left after its end. The pipes close
     /// when the shim has ended with its job.
     pub async fn remaining_output(&mut self) -> Option<Output> {
         read_either(&mut self.child).await
@@ -128,9 +130,9 @@ pub fn adopt_orphans() {
 /// Does nothing: here a command can read the memory of all processes of its user.
 pub fn hide_from_children() {}
 
-/// The shim waits for these.
+/// An input of the loop that supervises the command.
 enum Input {
-    Order(Order),
+    Request(ShimRequest),
     Exit(io::Result<ExitStatus>),
 }
 
@@ -144,14 +146,16 @@ fn serve() -> io::Result<()> {
     let environment = Environment::of_process();
     let pipe = environment.get(RESULT_PIPE).ok_or(ErrorKind::NotFound)?;
     let mut result = File::options().write(true).open(pipe)?;
-    let (orders, inputs) = sync_channel(1);
-    let exit = orders.clone();
+    let (requests, inputs) = sync_channel(1);
+    let exit = requests.clone();
     thread::Builder::new().spawn(move || {
         let lines = io::stdin().lines().map_while(|line| serde_json::from_str(&line.ok()?).ok());
         // The lease ends when the parent is gone.
-        lines.chain([Order::Renew(0)]).all(|order| orders.send(Input::Order(order)).is_ok())
+        lines
+            .chain([ShimRequest::Renew(0)])
+            .all(|request| requests.send(Input::Request(request)).is_ok())
     })?;
-    let Ok(Input::Order(Order::Run(launch))) = inputs.recv() else { return Ok(()) };
+    let Ok(Input::Request(ShimRequest::Run(launch))) = inputs.recv() else { return Ok(()) };
     let child = join_new_job().and_then(|()| launch.spawn(add_arguments));
     thread::Builder::new()
         .spawn(move || exit.send(Input::Exit(child.and_then(|mut child| child.wait()))).is_ok())?;
@@ -159,7 +163,7 @@ fn serve() -> io::Result<()> {
 }
 
 /// Returns when the command has ended, or must end.
-fn supervise(launch: &Launch, inputs: &Receiver<Input>) -> Ended {
+fn supervise(launch: &Launch, inputs: &Receiver<Input>) -> CommandExit {
     let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms().saturating_add(limit));
     let mut lease_end = launch.lease_end;
     let cause = loop {
@@ -171,16 +175,18 @@ fn supervise(launch: &Launch, inputs: &Receiver<Input>) -> Ended {
         }
         match inputs.recv_timeout(CHECK_INTERVAL) {
             Ok(Input::Exit(status)) => {
-                return launch.ended(status.map(|status| status.code().unwrap_or(KILLED)), None);
+                return launch.exit(status.map(|status| status.code().unwrap_or(KILLED)), None);
             }
-            Ok(Input::Order(Order::Stop)) => break Cause::Order,
+            Ok(Input::Request(ShimRequest::Stop)) => break Cause::StopRequest,
             // The lease may have ended while the machine slept.
-            Ok(Input::Order(Order::Renew(end))) if clock_ms() < lease_end => lease_end = end,
-            Ok(Input::Order(_)) | Err(RecvTimeoutError::Timeout) => (),
+            Ok(Input::Request(ShimRequest::Renew(end))) if clock_ms() < lease_end => {
+                lease_end = end;
+            }
+            Ok(Input::Request(_)) | Err(RecvTimeoutError::Timeout) => (),
             Err(RecvTimeoutError::Disconnected) => break Cause::Lease,
         }
     };
-    launch.ended(Ok(KILLED), Some(cause))
+    launch.exit(Ok(KILLED), Some(cause))
 }
 
 /// Other shells take a command line after `-c`. `cmd.exe` has its own option and rules for quotes.

@@ -5,19 +5,19 @@ use std::time::Duration;
 use protocol::{Input, NodeId, Outbox, Protocol};
 
 #[derive(Debug, Default)]
-pub(crate) struct Puppet {
-    seen: Vec<String>,
+pub(crate) struct Stub {
+    inputs: Vec<String>,
     records: Vec<u32>,
 }
 
-impl Puppet {
+impl Stub {
     pub(crate) fn new(_: NodeId, records: Vec<u32>, _: u64) -> Self {
-        Self { seen: Vec::new(), records }
+        Self { inputs: Vec::new(), records }
     }
 
     /// Returns all inputs since the last start except requests, with the time in milliseconds.
-    pub(crate) fn seen(&self) -> &[String] {
-        &self.seen
+    pub(crate) fn inputs(&self) -> &[String] {
+        &self.inputs
     }
 
     /// Returns the records that it was started with.
@@ -26,7 +26,7 @@ impl Puppet {
     }
 }
 
-impl Protocol for Puppet {
+impl Protocol for Stub {
     type Message = u32;
     type Timer = char;
     type Request = fn(&mut Outbox<Self>);
@@ -36,9 +36,9 @@ impl Protocol for Puppet {
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         match input {
-            Input::Request(pull) => pull(out),
+            Input::Request(action) => action(out),
             Input::Start | Input::Message(..) | Input::Unreachable(_) | Input::Timeout(_) => {
-                self.seen.push(format!("{} {input:?}", now.as_millis()));
+                self.inputs.push(format!("{} {input:?}", now.as_millis()));
             }
         }
     }

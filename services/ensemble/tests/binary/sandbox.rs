@@ -19,7 +19,7 @@ pub(crate) const SERVICES: [&str; 6] =
     ["overlay-a", "overlay-b", "overlay-c", "overlay-d", "overlay-e", "overlay-f"];
 
 /// The directory and its processes. They are stopped on drop.
-pub(crate) struct Site {
+pub(crate) struct Sandbox {
     directory: TempDir,
     /// Additional variables for every command.
     pub(crate) variables: Vec<(String, String)>,
@@ -71,18 +71,18 @@ pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     free.take(count).collect()
 }
 
-impl Site {
+impl Sandbox {
     /// A directory with the compose file and the files that it mounts.
     pub(crate) fn new() -> Self {
-        let site = Self::empty();
+        let sandbox = Self::empty();
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mounted = catalog::FILES.iter().map(|(path, _)| *path);
         for path in ["compose.yaml", ".env"].into_iter().chain(mounted) {
-            let to = site.path().join(path);
-            fs::create_dir_all(to.parent().expect("a directory")).expect("made");
+            let to = sandbox.path().join(path);
+            fs::create_dir_all(to.parent().expect("a directory")).expect("created");
             fs::copy(root.join(path), to).expect("copied");
         }
-        site
+        sandbox
     }
 
     pub(crate) fn empty() -> Self {
@@ -218,7 +218,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for Sandbox {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for arguments in [&["ps"][..], &["logs", "--tail", "10"]] {

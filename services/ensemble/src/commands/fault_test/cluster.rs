@@ -1,4 +1,4 @@
-//! The processes of a proof: a topology of its own, or the one that is running.
+//! The cluster under test: a topology that the test starts, or the one that is running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -31,17 +31,17 @@ use crate::supervisor::state::{Phase, State, StateDirectory};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long one call of a client may take, in seconds.
-const CALL_TIMEOUT: f64 = 1.0;
+/// How long one operation of a client may take, in seconds.
+const OPERATION_TIMEOUT: f64 = 1.0;
 const COMPOSE: &str = "compose.yaml";
 const PORTS: Range<u16> = 22_000..32_000;
-/// The number of ports for one proof.
+/// The number of ports for one run.
 const BLOCK: u16 = 200;
 
-/// The directories with the data of each service.
+/// The data directories of each service.
 pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
 
-/// Starts a system on free ports in an empty directory, does some work with it, and stops it.
+/// Starts a system on free ports in an empty directory, runs `work` with it, and stops it.
 pub(super) async fn with_topology<T>(
     system: &str,
     home: &Path,
@@ -58,7 +58,7 @@ pub(super) async fn with_topology<T>(
         eprintln!("ensemble: {warning}");
     }
     let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
-    directory.make()?;
+    directory.create()?;
     let lock = directory.lock().await?;
     preflight::check(&plan, None, Duration::ZERO).await?;
     let started = Instant::now();
@@ -101,12 +101,12 @@ fn prepare(home: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> 
     environment.set("ENSEMBLE_FAULTS", "on".to_owned());
     // There is no console that receives traces.
     environment.set("OTEL_TRACES_EXPORTER", "none".to_owned());
-    // Otherwise every local user could run commands during the proof.
+    // Otherwise every local user could run commands during the test.
     environment.set("TASKS_TOKEN", chassis::secret());
     let context = Context { file, environment, palette };
     ensure!(
         context.directory()?.holder()?.is_none(),
-        "another proof is running in {}; choose another directory with --output",
+        "another test is running in {}; choose another directory with --output",
         home.display()
     );
     if home.exists() {
@@ -128,12 +128,12 @@ fn port_variables(compose: &str) -> BTreeSet<&str> {
 }
 
 /// Returns the free ports of a block below the range that outgoing connections use. The listener on
-/// its first port keeps other proofs away from the block.
+/// its first port reserves the block against other runs.
 fn claim_ports() -> Result<(TcpListener, impl Iterator<Item = u16>)> {
     let listen = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
     let claimed = PORTS.step_by(BLOCK.into()).find_map(|first| Some((listen(first)?, first)));
     let (claim, first) =
-        claimed.with_context(|| format!("the ports {PORTS:?} are in use; stop other proofs"))?;
+        claimed.with_context(|| format!("the ports {PORTS:?} are in use; stop other tests"))?;
     Ok((claim, (first + 1..first + BLOCK).filter(move |port| listen(*port).is_some())))
 }
 
@@ -148,7 +148,7 @@ pub(super) struct Processes {
 
 impl Processes {
     pub(super) fn new(system: &str, context: &Context, volumes: Volumes) -> Result<Self> {
-        let terminal = Arc::new(Terminal::with_timeout(CALL_TIMEOUT, system, context)?);
+        let terminal = Arc::new(Terminal::with_timeout(OPERATION_TIMEOUT, system, context)?);
         ensure!(
             !terminal.nodes(system).is_empty(),
             "{system} is not running; start it with `ensemble up {system}`"
@@ -157,12 +157,16 @@ impl Processes {
     }
 
     /// Checks that the nodes run and accept faults of these kinds.
-    pub(super) async fn assert_accept(&self, kinds: &[FaultKind], role: &str) -> Result<()> {
+    pub(super) async fn check_faults_are_enabled(
+        &self,
+        kinds: &[FaultKind],
+        role: &str,
+    ) -> Result<()> {
         let connector = self.terminal.connector();
         for Node { service, address, .. } in self.terminal.nodes(role) {
-            // A process in a container gets no signals, so it has to break itself.
-            let is_elsewhere = !kinds.is_empty() && self.process(&service).is_none();
-            let accepted = match is_elsewhere || kinds.iter().any(|kind| kind.is_of_messages()) {
+            // A process in a container receives no signals, so it has to inject the fault itself.
+            let is_remote = !kinds.is_empty() && self.process(&service).is_none();
+            let accepted = match is_remote || kinds.iter().any(|kind| kind.is_network_fault()) {
                 true => Injection::Heal.inject(connector, &address).await,
                 false => match connector.connect(&address, CONNECT_TIMEOUT).await {
                     Ok(_) => Ok(()),
@@ -170,7 +174,7 @@ impl Processes {
                 },
             };
             let system = &self.system;
-            let advice = match is_elsewhere {
+            let advice = match is_remote {
                 true => "start it with ENSEMBLE_FAULTS=on, or use --without-faults".to_owned(),
                 false => format!("start it with `ENSEMBLE_FAULTS=on ensemble up {system}`"),
             };
@@ -228,7 +232,7 @@ mod tests {
         let ((_claim, ports), (_other_claim, mut others)) =
             (claim_ports().unwrap(), claim_ports().unwrap());
         let ports: BTreeSet<_> = ports.take(variables.len()).collect();
-        assert!(others.all(|port| !ports.contains(&port)), "two proofs share a port");
+        assert!(others.all(|port| !ports.contains(&port)), "two runs share a port");
         assert_eq!(ports.len(), variables.len());
     }
 }

@@ -1,30 +1,30 @@
-// The fault menu of a node: suspend, crash, cut, delay, drop, heal. Active faults are listed above
-// it. Nodes accept faults only if they were started with faults enabled.
+// The fault menu of a node: suspend, crash, partition, delay, drop, heal. Active faults are listed
+// above it. Nodes accept faults only if they were started with faults enabled.
 
 import { postJson } from "./http.js";
 import { byId, element, icon, setText } from "./dom.js";
-import { marks, nodesOf } from "./state.js";
+import { activeFaults, nodesOf } from "./state.js";
 import { list, record, text } from "./values.js";
 
-const part = (name) => byId(`break-${name}`);
+const part = (name) => byId(`fault-${name}`);
 const value = (name) => Number(part(name).value);
 
 /** What the form of each fault requests. */
 const REQUESTS = {
   suspend: () => ({ for_ms: Math.round(value("seconds") * 1000) }),
   crash: () => ({}),
-  cut: () => ({
-    peers: [...document.querySelectorAll("#break-peers :checked")].map((box) => box.value),
+  partition: () => ({
+    peers: [...document.querySelectorAll("#fault-peers :checked")].map((box) => box.value),
     direction: part("direction").value,
   }),
   delay: () => ({
-    min_ms: value("least"),
-    max_ms: Math.max(value("least"), value("most")),
+    min_ms: value("min"),
+    max_ms: Math.max(value("min"), value("max")),
   }),
   drop: () => ({ probability: value("percent") / 100 }),
 };
 
-export class Breaks {
+export class FaultMenu {
   constructor() {
     part("heal").onclick = () => this.send({ fault: "heal" });
     part("menu").onsubmit = (event) => {
@@ -48,11 +48,11 @@ export class Breaks {
     const node = this.key;
     this.report("…");
     try {
-      await postJson("/break", { node, ...body });
+      await postJson("/faults", { node, ...body });
       if (body.fault === "heal") this.names = null;
       this.report(
         body.fault === "heal"
-          ? `All faults of ${node} are removed.`
+          ? `All faults of ${node} are healed.`
           : `Done: ${body.fault} ${node}.`,
         "done",
       );
@@ -72,19 +72,19 @@ export class Breaks {
       this.report("");
       this.names = null;
     }
-    const broken = marks(node, now);
-    const shown = broken.map(([, words]) => words).join("|");
+    const faults = activeFaults(node, now);
+    const shown = faults.map(([, words]) => words).join("|");
     if (shown !== this.shown) {
       this.shown = shown;
-      part("marks").replaceChildren(
-        ...broken.map(([picture, words]) => element("li", icon(picture), ` ${words}`)),
+      part("list").replaceChildren(
+        ...faults.map(([picture, words]) => element("li", icon(picture), ` ${words}`)),
       );
     }
-    const can = node.faults_on && app.live;
-    part("marks").hidden = broken.length === 0;
-    part("heal").hidden = broken.length === 0 || !can;
-    part("menu").hidden = !can;
-    part("note").hidden = can;
+    const isEnabled = node.faults_on && app.live;
+    part("list").hidden = faults.length === 0;
+    part("heal").hidden = faults.length === 0 || !isEnabled;
+    part("menu").hidden = !isEnabled;
+    part("note").hidden = isEnabled;
     setText(
       part("note"),
       !app.live
@@ -97,7 +97,7 @@ export class Breaks {
     const names = peers.map((each) => each.name).join("|");
     if (names !== this.names) {
       this.names = names;
-      const cut = list(node.faults.cut)
+      const blocked = list(node.faults.partitions)
         .flatMap((each) => list(record(each).peers))
         .map((each) => text(each));
       part("peers").replaceChildren(
@@ -108,7 +108,7 @@ export class Breaks {
               type: "checkbox",
               value: each.name,
               "data-peer": each.name,
-              checked: cut.includes(each.name),
+              checked: blocked.includes(each.name),
             }),
             each.name,
           ),

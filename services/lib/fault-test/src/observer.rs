@@ -1,12 +1,12 @@
-//! Observes the nodes during a proof: their events, who is worth breaking, and the guarantees that
-//! their views show.
+//! Observes the nodes during a fault test: records their status and events, finds the preferred
+//! targets of the nemesis, and checks the guarantees on their views.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use command::checks::{Checker, Guarantee, Observation};
-use command::watch::{Report, Shown, now, watch};
+use command::watch::{Report, Update, now, watch};
 use command::{Frontend, Node, Panel};
 use serde::Serialize;
 use serde_json::Value;
@@ -17,13 +17,13 @@ use crate::check_result::{CheckResult, Violation};
 use crate::history::Recorder;
 
 /// The most events of all nodes.
-const MARKS_LIMIT: usize = 20_000;
+const EVENTS_LIMIT: usize = 20_000;
 const REPORTS_LIMIT: usize = 64;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An event of a node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Mark {
+pub struct NodeEvent {
     /// The service, such as `raft-1`.
     pub node: String,
     /// When it was seen, in microseconds since the start.
@@ -32,43 +32,43 @@ pub struct Mark {
     pub text: String,
 }
 
-/// The condition of a node over time.
+/// The status of a node over time.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct NodeLine {
+pub struct NodeTimeline {
     /// The service, such as `raft-1`.
     pub node: String,
-    /// Each new condition, and when it began, in microseconds since the start.
-    pub conditions: Vec<(u64, Condition)>,
+    /// Each new status, and when it began, in microseconds since the start.
+    pub statuses: Vec<(u64, NodeStatus)>,
 }
 
-/// The condition of a node.
+/// The status of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Condition {
-    /// It does not answer.
+pub enum NodeStatus {
+    /// It is unreachable.
     Down,
-    /// It answers.
+    /// It is reachable.
     Up,
-    /// It answers and has a special role, such as that of the leader.
-    Leads,
+    /// It is reachable and a preferred target, such as the leader.
+    Leader,
 }
 
 /// Observes all nodes until it is dropped.
 pub(crate) struct Observer {
-    observed: Arc<Mutex<Observed>>,
+    observed: Arc<Mutex<ObserverState>>,
     _watching: JoinSet<()>,
 }
 
-struct Observed {
+struct ObserverState {
     recorder: Arc<Recorder>,
     checker: Checker,
     is_target: fn(&Value) -> bool,
     nodes: Vec<ObservedNode>,
-    marks: Vec<Mark>,
+    events: Vec<NodeEvent>,
 }
 
 struct ObservedNode {
-    line: NodeLine,
+    timeline: NodeTimeline,
     key: String,
     process: Option<u64>,
     view: Option<Value>,
@@ -84,22 +84,25 @@ impl Observer {
     ) -> Self {
         let nodes = frontend.nodes(panel.system);
         let observed = |node: &Node| ObservedNode {
-            line: NodeLine { node: node.service.clone(), conditions: vec![(0, Condition::Down)] },
+            timeline: NodeTimeline {
+                node: node.service.clone(),
+                statuses: vec![(0, NodeStatus::Down)],
+            },
             key: String::new(),
             process: None,
             view: None,
             is_faulty: false,
         };
-        let observed = Observed {
+        let observed = ObserverState {
             recorder: recorder.clone(),
             checker: Checker::new((panel.checks)()),
             is_target,
             nodes: nodes.iter().map(observed).collect(),
-            marks: Vec::new(),
+            events: Vec::new(),
         };
         let observed = Arc::new(Mutex::new(observed));
         let mut watching = JoinSet::new();
-        for (place, node) in nodes.into_iter().enumerate() {
+        for (index, node) in nodes.into_iter().enumerate() {
             let (frontend, observed) = (frontend.clone(), observed.clone());
             watching.spawn(async move {
                 loop {
@@ -109,12 +112,12 @@ impl Observer {
                     let mut watched = std::pin::pin!(watched);
                     loop {
                         tokio::select! {
-                            // A node that is down is looked for again.
+                            // The loop reconnects to a node that is down.
                             _ = &mut watched => break,
-                            Some(report) = reports.recv() => lock(&observed).add(place, report),
+                            Some(report) = reports.recv() => lock(&observed).add(index, report),
                         }
                     }
-                    lock(&observed).lose(place);
+                    lock(&observed).mark_down(index);
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             });
@@ -125,74 +128,74 @@ impl Observer {
     /// Marks the nodes that have a fault, because some guarantees depend on it.
     pub(crate) fn set_faulty(&self, faulty: &BTreeSet<String>) {
         let mut observed = lock(&self.observed);
-        for place in 0..observed.nodes.len() {
-            let node = &mut observed.nodes[place];
-            let is_faulty = faulty.contains(&node.line.node);
+        for index in 0..observed.nodes.len() {
+            let node = &mut observed.nodes[index];
+            let is_faulty = faulty.contains(&node.timeline.node);
             if node.is_faulty != is_faulty {
                 node.is_faulty = is_faulty;
-                observed.check(place);
+                observed.check(index);
             }
         }
     }
 
     pub(crate) fn running(&self) -> BTreeSet<String> {
-        self.services(|condition| condition != Condition::Down)
+        self.services(|status| status != NodeStatus::Down)
     }
 
-    /// The services that are worth breaking.
+    /// The services that are preferred targets.
     pub(crate) fn targets(&self) -> BTreeSet<String> {
-        self.services(|condition| condition == Condition::Leads)
+        self.services(|status| status == NodeStatus::Leader)
     }
 
-    fn services(&self, is_wanted: impl Fn(Condition) -> bool) -> BTreeSet<String> {
+    fn services(&self, is_wanted: impl Fn(NodeStatus) -> bool) -> BTreeSet<String> {
         let observed = lock(&self.observed);
-        let wanted = observed.nodes.iter().filter(|node| is_wanted(node.condition()));
-        wanted.map(|node| node.line.node.clone()).collect()
+        let wanted = observed.nodes.iter().filter(|node| is_wanted(node.status()));
+        wanted.map(|node| node.timeline.node.clone()).collect()
     }
 
-    /// The guarantees on what was observed, the conditions of the nodes, and their events.
-    pub(crate) fn finish(self) -> (Vec<CheckResult>, Vec<NodeLine>, Vec<Mark>) {
+    /// Returns the results of the checks, the timelines of the nodes, and their events.
+    pub(crate) fn finish(self) -> (Vec<CheckResult>, Vec<NodeTimeline>, Vec<NodeEvent>) {
         let mut observed = lock(&self.observed);
         observed.checker.tick(now());
         let results = observed.checker.all().into_iter().map(result).collect();
-        let nodes = observed.nodes.drain(..).map(|node| node.line).collect();
-        (results, nodes, std::mem::take(&mut observed.marks))
+        let nodes = observed.nodes.drain(..).map(|node| node.timeline).collect();
+        (results, nodes, std::mem::take(&mut observed.events))
     }
 }
 
-impl Observed {
-    fn add(&mut self, place: usize, report: Report) {
+impl ObserverState {
+    fn add(&mut self, index: usize, report: Report) {
         let at_us = self.recorder.elapsed_us();
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[index];
         node.key = report.key;
         // The start time is computed from two clocks, so it varies a little.
         if node.process.is_none_or(|process| process.abs_diff(report.started) > 1_000) {
             node.process = Some(report.started);
         }
-        match report.shown {
-            Shown::View(view) => {
-                let leads = (self.is_target)(&view);
+        match report.update {
+            Update::View(view) => {
+                let is_leader = (self.is_target)(&view);
                 node.view = Some(view);
-                node.enter(at_us, if leads { Condition::Leads } else { Condition::Up });
-                self.check(place);
+                node.set_status(at_us, if is_leader { NodeStatus::Leader } else { NodeStatus::Up });
+                self.check(index);
             }
-            Shown::Event(text) if self.marks.len() < MARKS_LIMIT => {
-                self.marks.push(Mark { node: node.line.node.clone(), at_us, text });
+            Update::Event(text) if self.events.len() < EVENTS_LIMIT => {
+                self.events.push(NodeEvent { node: node.timeline.node.clone(), at_us, text });
             }
-            Shown::Event(_) => (),
+            Update::Event(_) => (),
         }
     }
 
-    fn lose(&mut self, place: usize) {
-        self.nodes[place].enter(self.recorder.elapsed_us(), Condition::Down);
-        self.check(place);
+    fn mark_down(&mut self, index: usize) {
+        self.nodes[index].set_status(self.recorder.elapsed_us(), NodeStatus::Down);
+        self.check(index);
     }
 
-    fn check(&mut self, place: usize) {
-        let node = &self.nodes[place];
+    fn check(&mut self, index: usize) {
+        let node = &self.nodes[index];
         let Some((_, name)) = node.key.split_once('/') else { return };
         let (key, view, started) = (&*node.key, node.view.as_ref(), node.process);
-        let (reachable, faulty) = (node.condition() != Condition::Down, node.is_faulty);
+        let (reachable, faulty) = (node.status() != NodeStatus::Down, node.is_faulty);
         let at = now();
         let observation = Observation { key, name, view, reachable, started, faulty };
         self.checker.observe(at, &observation);
@@ -201,24 +204,24 @@ impl Observed {
 }
 
 impl ObservedNode {
-    fn condition(&self) -> Condition {
-        self.line.conditions.last().map_or(Condition::Down, |(_, condition)| *condition)
+    fn status(&self) -> NodeStatus {
+        self.timeline.statuses.last().map_or(NodeStatus::Down, |(_, status)| *status)
     }
 
-    fn enter(&mut self, at_us: u64, condition: Condition) {
-        if self.condition() != condition {
-            self.line.conditions.push((at_us, condition));
+    fn set_status(&mut self, at_us: u64, status: NodeStatus) {
+        if self.status() != status {
+            self.timeline.statuses.push((at_us, status));
         }
     }
 }
 
 fn result(guarantee: Guarantee) -> CheckResult {
-    let Guarantee { id, title, holds, checked, evidence, .. } = guarantee;
-    let reason = || Violation { reason: evidence.join("\n"), calls: Vec::new() };
-    let violation = (holds == Some(false)).then(reason);
+    let Guarantee { id, title, passed, checked, evidence, .. } = guarantee;
+    let reason = || Violation { reason: evidence.join("\n"), operations: Vec::new() };
+    let violation = (passed == Some(false)).then(reason);
     CheckResult { id, title, checked, violation }
 }
 
-fn lock(observed: &Mutex<Observed>) -> MutexGuard<'_, Observed> {
-    observed.lock().expect("no holder panics")
+fn lock(observed: &Mutex<ObserverState>) -> MutexGuard<'_, ObserverState> {
+    observed.lock().expect("the lock is not poisoned")
 }

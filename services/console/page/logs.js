@@ -17,7 +17,7 @@ const NAMES = {
 };
 const TRACE = /^[0-9a-f]{32}$/;
 
-export class Lines {
+export class LogView {
   constructor(app) {
     this.app = app;
     this.level = element(
@@ -53,7 +53,7 @@ export class Lines {
   /** Clears the log for another node. */
   forget() {
     this.abort?.abort();
-    Object.assign(this, { abort: null, lines: [], asked: -1, after: 0, moment: null });
+    Object.assign(this, { abort: null, lines: [], requested: -1, after: 0, moment: null });
     this.rows.reset();
     setText(this.note, "");
   }
@@ -65,11 +65,11 @@ export class Lines {
     }
     const file = app.history.file !== null;
     const newest = app.history.live.logs.get(node.key) ?? 0;
-    if (!file && this.abort === null && this.asked !== newest) this.load(newest);
+    if (!file && this.abort === null && this.requested !== newest) this.load(newest);
     this.show(app.live ? Infinity : file ? -Infinity : app.now);
     setText(
       this.note,
-      this.wrong ??
+      this.errorText ??
         (this.rows.elements.size > 0
           ? ""
           : file
@@ -80,7 +80,7 @@ export class Lines {
 
   async load(newest) {
     const abort = (this.abort = new AbortController());
-    this.asked = newest;
+    this.requested = newest;
     const query = new URLSearchParams({ node: this.key, level: this.level.value });
     query.set("after", String(this.after));
     try {
@@ -89,11 +89,11 @@ export class Lines {
       const fresh = list(found.lines).map(record);
       this.lines = [...this.lines, ...fresh].slice(-LINES_LIMIT);
       this.after = number(found.last, this.after);
-      this.wrong = null;
+      this.errorText = null;
       this.moment = null;
     } catch (error) {
       if (error.name === "AbortError") return;
-      this.wrong = error.message;
+      this.errorText = error.message;
     }
     this.abort = null;
     this.app.draw(false);
@@ -122,7 +122,7 @@ function row(line) {
     text(line.message),
     " ",
     element("span.soft", fields),
-    line.cut === true ? " (truncated)" : "",
+    line.truncated === true ? " (truncated)" : "",
   );
 }
 

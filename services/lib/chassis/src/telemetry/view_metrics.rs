@@ -17,7 +17,7 @@ pub fn view_metrics<V: Send + 'static>(
     let observe = |value: fn(&V) -> u64| {
         let latest = latest.clone();
         move |instrument: &dyn AsyncInstrument<u64>| {
-            if let Some(view) = &*latest.lock().expect("no holder panics") {
+            if let Some(view) = &*latest.lock().expect("not poisoned") {
                 instrument.observe(value(view), &[]);
             }
         }
@@ -30,5 +30,5 @@ pub fn view_metrics<V: Send + 'static>(
         let counter = meter.u64_observable_counter(name).with_description(description);
         counter.with_callback(observe(value)).build();
     }
-    move |view| *latest.lock().expect("no holder panics") = Some(view)
+    move |view| *latest.lock().expect("not poisoned") = Some(view)
 }

@@ -1,8 +1,8 @@
-//! Runs an algorithm with a broken rule in the simulator, with clients whose calls are judged like
-//! those of a real system.
+//! Runs a protocol with an injected bug in the simulator. The history of its clients is checked
+//! like that of a real system.
 //!
-//! A [`Mutation`] changes the inputs, the effects or the records of a protocol from outside, so that
-//! the algorithm itself stays clean.
+//! A [`Mutation`] changes the inputs, the effects or the records of a protocol from outside, so
+//! that the algorithm itself stays clean.
 
 use std::cell::Cell;
 use std::fmt::{self, Debug};
@@ -16,30 +16,30 @@ use rand::rngs::StdRng;
 use serde_json::Value;
 use simulator::{FaultProfile, FaultRate, Simulator, Step};
 
-use crate::history::{Call, History, Outcome, microseconds};
+use crate::history::{History, Operation, Outcome, microseconds};
 
-/// How long clients call while faults happen, and after that.
+/// When the faults are healed, and when the clients stop.
 const FAULTS_END: Duration = Duration::from_secs(3);
 const END: Duration = Duration::from_secs(5);
 /// Clients give up after this time.
 const TIMEOUT: Duration = Duration::from_millis(600);
-/// How often clients are looked after.
+/// How often the clients check for timeouts and due requests.
 const TICK: Duration = Duration::from_millis(5);
 const CLIENTS: u64 = 4;
 
-/// A system in the simulator: its nodes, its requests, and how to talk about it.
+/// A system in the simulator: its nodes, its requests, and the descriptions of its events.
 pub trait Model: Default + 'static {
     /// The algorithm.
     type Protocol: Protocol;
 
-    /// The number of nodes. Few nodes make a short story.
+    /// The number of nodes. Fewer nodes give shorter counterexamples.
     const NODES: u64 = 3;
 
     /// The mean time between two crashes. Nodes without a disk need time to copy their data again.
     const CRASH_INTERVAL: Duration = Duration::from_millis(200);
 
-    /// How long the nodes have between the last call and [`Self::read`].
-    const REST: Duration = Duration::ZERO;
+    /// How long the nodes have between the last operation and [`Self::read`].
+    const SETTLE_TIME: Duration = Duration::ZERO;
 
     /// Creates the next incarnation of a node from its durable records and a seed.
     fn node(
@@ -56,30 +56,30 @@ pub trait Model: Default + 'static {
         random: &mut StdRng,
     ) -> (&'static str, Value, <Self::Protocol as Protocol>::Request);
 
-    /// The outcome of a request, if the notice is one.
+    /// Returns the outcome of a request, if the notification reports one.
     fn outcome(
         notification: &<Self::Protocol as Protocol>::Notification,
     ) -> Option<(RequestId, Outcome)>;
 
-    /// Reads what a node has after all faults have ended, like the calls of
-    /// [`Workload::finish`](crate::Workload::finish): operations, inputs and answers. The default
-    /// reads nothing.
+    /// Reads the state of a node after all faults are healed, like
+    /// [`Workload::finish`](crate::Workload::finish). Returns the name, input and response of each
+    /// operation. The default reads nothing.
     fn read(&self, _node: NodeId, _protocol: &Self::Protocol) -> Vec<(&'static str, Value, Value)> {
         Vec::new()
     }
 
-    /// Checks what only the nodes see, such as two leaders of one term, and returns what is wrong.
-    /// The default checks nothing.
+    /// Checks an invariant that clients cannot see, such as one leader per term, and returns the
+    /// violation. The default checks nothing.
     fn check(
         &mut self,
         _node: NodeId,
-        _notice: &<Self::Protocol as Protocol>::Notification,
+        _notification: &<Self::Protocol as Protocol>::Notification,
     ) -> Result<(), String> {
         Ok(())
     }
 
-    /// Tells in plain words what a message means for its receiver, such as `n2 votes for n1 in term
-    /// 5`. `None` for messages that tell no story.
+    /// Describes a message for a counterexample, such as `n2 votes for n1 in term 5`. Returns
+    /// `None` for irrelevant messages.
     fn describe_message(
         _from: NodeId,
         _to: NodeId,
@@ -88,10 +88,10 @@ pub trait Model: Default + 'static {
         None
     }
 
-    /// Tells in plain words what a notice means, such as `n1 leads in term 5`.
+    /// Describes a notification for a counterexample, such as `n1 leads in term 5`.
     fn describe_notification(
         _node: NodeId,
-        _notice: &<Self::Protocol as Protocol>::Notification,
+        _notification: &<Self::Protocol as Protocol>::Notification,
     ) -> Option<String> {
         None
     }
@@ -100,7 +100,7 @@ pub trait Model: Default + 'static {
 /// Changes the effects of a step, or their order.
 pub type ChangeEffects<P> = fn(&P, Vec<Effect<P>>) -> Vec<Effect<P>>;
 
-/// Breaks a rule of an algorithm from outside. `Mutation::default()` breaks none.
+/// Injects a bug into a protocol from outside. `Mutation::default()` changes nothing.
 pub struct Mutation<P: Protocol> {
     /// Changes the records that a node finds after a restart.
     pub records: fn(Vec<P::Record>) -> Vec<P::Record>,
@@ -120,7 +120,7 @@ impl<P: Protocol> Default for Mutation<P> {
     }
 }
 
-/// Performs the records of a step last, so that a crash can lose what others already know.
+/// Moves the writes of a step to its end, so that a crash can lose state that was already sent.
 pub fn persist_last<P: Protocol>(_: &P, effects: Vec<Effect<P>>) -> Vec<Effect<P>> {
     let is_record = |effect: &Effect<P>| matches!(effect, Effect::Persist(_));
     let (records, mut others): (Vec<_>, Vec<_>) = effects.into_iter().partition(is_record);
@@ -128,44 +128,44 @@ pub fn persist_last<P: Protocol>(_: &P, effects: Vec<Effect<P>>) -> Vec<Effect<P
     others
 }
 
-/// What happened in a simulation.
+/// The result of one simulation.
 #[derive(Clone, Debug, Default)]
 pub struct Run {
-    /// The calls of the clients.
+    /// The operations of the clients.
     pub history: History,
-    /// What the nodes did, in plain words, with the times.
-    pub story: Vec<(Duration, String)>,
-    /// What [`Model::check`] or an assertion of the algorithm found.
-    pub broken: Option<String>,
+    /// The events of the nodes in plain words, with their times.
+    pub events: Vec<(Duration, String)>,
+    /// The violation that [`Model::check`] or an assertion of the protocol found.
+    pub violation: Option<String>,
 }
 
-/// What all nodes of a simulation write.
+/// The events and the first violation, shared by all nodes of a simulation.
 #[derive(Debug, Default)]
 struct EventLog {
     lines: Vec<String>,
-    broken: Option<String>,
+    violation: Option<String>,
 }
 
-struct Flawed<M: Model> {
+struct Mutated<M: Model> {
     me: NodeId,
     protocol: M::Protocol,
-    defect: Arc<Mutation<M::Protocol>>,
-    diary: Arc<Mutex<EventLog>>,
+    mutation: Arc<Mutation<M::Protocol>>,
+    log: Arc<Mutex<EventLog>>,
 }
 
-impl<M: Model> Debug for Flawed<M> {
+impl<M: Model> Debug for Mutated<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.protocol.fmt(f)
     }
 }
 
-impl<M: Model> Flawed<M> {
-    fn diary(&self) -> MutexGuard<'_, EventLog> {
-        self.diary.lock().expect("no holder panics")
+impl<M: Model> Mutated<M> {
+    fn log(&self) -> MutexGuard<'_, EventLog> {
+        self.log.lock().expect("the lock is not poisoned")
     }
 }
 
-impl<M: Model> Protocol for Flawed<M> {
+impl<M: Model> Protocol for Mutated<M> {
     type Message = <M::Protocol as Protocol>::Message;
     type Timer = <M::Protocol as Protocol>::Timer;
     type Request = <M::Protocol as Protocol>::Request;
@@ -177,27 +177,27 @@ impl<M: Model> Protocol for Flawed<M> {
         let input = match input {
             Input::Start => Input::Start,
             Input::Message(from, message) => {
-                let told = M::describe_message(from, self.me, &message);
-                self.diary().lines.extend(told);
+                let description = M::describe_message(from, self.me, &message);
+                self.log().lines.extend(description);
                 Input::Message(from, message)
             }
             Input::Unreachable(peer) => Input::Unreachable(peer),
             Input::Timeout(timer) => Input::Timeout(timer),
             Input::Request(request) => Input::Request(request),
         };
-        let Some(input) = (self.defect.input)(&self.protocol, input) else { return };
+        let Some(input) = (self.mutation.input)(&self.protocol, input) else { return };
         let mut inner = Outbox::default();
-        // A broken rule may violate an assertion of the algorithm, which is a way to notice it.
+        // An injected bug may trip an assertion of the protocol, which counts as a violation.
         let step = AssertUnwindSafe(|| self.protocol.step(now, input, &mut inner));
         if let Err(panic) = silently(|| catch_unwind(step)) {
             let reason = panic.downcast_ref::<String>().cloned();
             let reason = reason.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
             let reason = reason.unwrap_or_default().replace('\n', " ");
-            let broken = format!("{} stops, because it finds a contradiction: {reason}", self.me);
-            self.diary().broken.get_or_insert(broken);
+            let violation = format!("{} stops because an assertion failed: {reason}", self.me);
+            self.log().violation.get_or_insert(violation);
             return;
         }
-        for effect in (self.defect.effects)(&self.protocol, inner.drain().collect()) {
+        for effect in (self.mutation.effects)(&self.protocol, inner.drain().collect()) {
             match effect {
                 Effect::Arm(timer, after) => out.arm(timer, after),
                 Effect::Disarm(timer) => out.disarm(timer),
@@ -213,7 +213,7 @@ impl<M: Model> Protocol for Flawed<M> {
     }
 }
 
-/// Does something that may panic, without a message on standard error.
+/// Runs something that may panic, without a message on standard error.
 fn silently<T>(work: impl FnOnce() -> T) -> T {
     thread_local! {
         static IS_SILENT: Cell<bool> = const { Cell::new(false) };
@@ -236,39 +236,39 @@ fn silently<T>(work: impl FnOnce() -> T) -> T {
 struct Pending {
     request_id: RequestId,
     node: NodeId,
-    place: usize,
+    index: usize,
     since: Duration,
 }
 
 struct Simulation<M: Model> {
     model: M,
-    simulator: Simulator<Flawed<M>>,
-    diary: Arc<Mutex<EventLog>>,
+    simulator: Simulator<Mutated<M>>,
+    log: Arc<Mutex<EventLog>>,
     run: Run,
     /// The pending request of each client, and when it makes the next one.
     clients: Vec<(Option<Pending>, Duration)>,
     request_ids: u64,
 }
 
-/// Runs a system with a defect, clients and random faults. The same seed repeats the run.
-pub fn simulate<M: Model>(seed: u64, defect: Mutation<M::Protocol>) -> Run {
-    let diary = Arc::<Mutex<EventLog>>::default();
+/// Runs a system with a mutation, clients and random faults. The same seed repeats the run.
+pub fn simulate<M: Model>(seed: u64, mutation: Mutation<M::Protocol>) -> Run {
+    let log = Arc::<Mutex<EventLog>>::default();
     let make = {
-        let (diary, defect, mut starts) = (diary.clone(), Arc::new(defect), 0);
+        let (log, mutation, mut starts) = (log.clone(), Arc::new(mutation), 0);
         move |me, records: Vec<_>, seed| {
             starts += 1;
             let is_restart = M::NODES < starts;
             if is_restart {
-                diary.lock().expect("no holder panics").lines.push(format!("{me} restarts"));
+                log.lock().expect("the lock is not poisoned").lines.push(format!("{me} restarts"));
             }
-            let protocol = M::node(me, (defect.records)(records), seed);
-            Flawed { me, protocol, defect: defect.clone(), diary: diary.clone() }
+            let protocol = M::node(me, (mutation.records)(records), seed);
+            Mutated { me, protocol, mutation: mutation.clone(), log: log.clone() }
         }
     };
     let mut simulation = Simulation::<M> {
         model: M::default(),
         simulator: Simulator::new(seed, (1..=M::NODES).map(NodeId), make),
-        diary,
+        log,
         run: Run::default(),
         clients: (0..CLIENTS).map(|_| (None, Duration::ZERO)).collect(),
         request_ids: 0,
@@ -281,17 +281,17 @@ pub fn simulate<M: Model>(seed: u64, defect: Mutation<M::Protocol>) -> Run {
     simulation.run
 }
 
-/// A fast network with several crashes and cuts a second.
+/// A fast network with several crashes and partitions per second.
 fn unstable(crash_interval: Duration) -> FaultProfile {
     let ms = Duration::from_millis;
-    let rate = |between, lasting| FaultRate { between: ms(between), lasting: ms(lasting) };
+    let rate = |between, lasting| FaultRate { interval: ms(between), duration: ms(lasting) };
     FaultProfile {
         latency: ms(1)..=ms(8),
-        straggling: 0.05,
-        straggler: ms(300),
+        spike_probability: 0.05,
+        max_latency: ms(300),
         sync: ms(0)..=ms(3),
-        crashes: Some(FaultRate { between: crash_interval, lasting: ms(60) }),
-        cuts: Some(rate(400, 300)),
+        crashes: Some(FaultRate { interval: crash_interval, duration: ms(60) }),
+        partitions: Some(rate(400, 300)),
         pauses: Some(rate(1_500, 200)),
         ..FaultProfile::mild()
     }
@@ -299,7 +299,7 @@ fn unstable(crash_interval: Duration) -> FaultProfile {
 
 impl<M: Model> Simulation<M> {
     fn run_until(&mut self, end: Duration) {
-        while self.simulator.now() < end && self.run.broken.is_none() {
+        while self.simulator.now() < end && self.run.violation.is_none() {
             self.send_requests();
             let until = self.simulator.now() + TICK;
             while let Some(step) = self.simulator.step_until(until) {
@@ -308,20 +308,20 @@ impl<M: Model> Simulation<M> {
         }
     }
 
-    /// Reads what all nodes have, after a time without calls.
+    /// Reads the state of all nodes, after a time without operations.
     fn read(&mut self) {
-        let until = self.simulator.now() + M::REST;
-        while self.run.broken.is_none()
+        let until = self.simulator.now() + M::SETTLE_TIME;
+        while self.run.violation.is_none()
             && let Some(step) = self.simulator.step_until(until)
         {
             self.handle(step);
         }
         let at = microseconds(self.simulator.now());
-        for (node, flawed) in self.simulator.nodes() {
-            let read = self.model.read(node, &flawed.protocol).into_iter();
-            self.run.history.calls.extend(read.map(|(operation, input, answer)| {
-                let (client, outcome) = (CLIENTS, Outcome::Answered(answer));
-                Call { client, operation, input, began_us: at, ended_us: at, outcome }
+        for (node, mutated) in self.simulator.nodes() {
+            let read = self.model.read(node, &mutated.protocol).into_iter();
+            self.run.history.operations.extend(read.map(|(name, input, response)| {
+                let (client, outcome) = (CLIENTS, Outcome::Succeeded(response));
+                Operation { client, name, input, began_us: at, ended_us: at, outcome }
             }));
         }
     }
@@ -331,7 +331,7 @@ impl<M: Model> Simulation<M> {
         for client in 0..self.clients.len() {
             let (pending, due) = &mut self.clients[client];
             if let Some(late) = pending.take_if(|pending| pending.since + TIMEOUT <= now) {
-                self.end(late.place, Outcome::Unknown("no answer in time".to_owned()));
+                self.end(late.index, Outcome::Unknown("timed out".to_owned()));
             } else if pending.is_none() && *due <= now {
                 self.send_request(client);
             }
@@ -348,49 +348,50 @@ impl<M: Model> Simulation<M> {
         }
         self.request_ids += 1;
         let request_id = RequestId(self.request_ids);
-        let (operation, input, request) = self.model.request(request_id, self.simulator.random());
+        let (name, input, request) = self.model.request(request_id, self.simulator.random());
         let began_us = microseconds(now);
-        let outcome = Outcome::Unknown("there was no answer before the end".to_owned());
+        let outcome = Outcome::Unknown("no response before the end of the test".to_owned());
         let (client_number, ended_us) = (client as u64, microseconds(END));
-        let call = Call { client: client_number, operation, input, began_us, ended_us, outcome };
-        let place = self.run.history.calls.len();
-        self.run.history.calls.push(call);
-        self.clients[client] = (Some(Pending { request_id, node, place, since: now }), next);
+        let operation =
+            Operation { client: client_number, name, input, began_us, ended_us, outcome };
+        let index = self.run.history.operations.len();
+        self.run.history.operations.push(operation);
+        self.clients[client] = (Some(Pending { request_id, node, index, since: now }), next);
         self.simulator.request(node, request);
     }
 
-    fn end(&mut self, place: usize, outcome: Outcome) {
-        let call = &mut self.run.history.calls[place];
-        (call.ended_us, call.outcome) = (microseconds(self.simulator.now()), outcome);
+    fn end(&mut self, index: usize, outcome: Outcome) {
+        let operation = &mut self.run.history.operations[index];
+        (operation.ended_us, operation.outcome) = (microseconds(self.simulator.now()), outcome);
     }
 
-    fn handle(&mut self, step: Step<Flawed<M>>) {
+    fn handle(&mut self, step: Step<Mutated<M>>) {
         let (now, node) = (step.now, step.node);
-        let diary = std::mem::take(&mut *self.diary.lock().expect("no holder panics"));
-        self.run.story.extend(diary.lines.into_iter().map(|line| (now, line)));
-        let mut broken = diary.broken;
+        let log = std::mem::take(&mut *self.log.lock().expect("the lock is not poisoned"));
+        self.run.events.extend(log.lines.into_iter().map(|line| (now, line)));
+        let mut violation = log.violation;
         for notification in &step.notifications {
             self.run
-                .story
+                .events
                 .extend(M::describe_notification(node, notification).map(|line| (now, line)));
-            broken = broken.or(self.model.check(node, notification).err());
+            violation = violation.or(self.model.check(node, notification).err());
             if let Some((request_id, outcome)) = M::outcome(notification) {
                 let is_this = |pending: &mut Pending| pending.request_id == request_id;
                 let mut clients = self.clients.iter_mut();
                 let ended = clients.find_map(|(pending, _)| pending.take_if(is_this));
                 if let Some(pending) = ended {
-                    self.end(pending.place, outcome);
+                    self.end(pending.index, outcome);
                 }
             }
         }
         if step.crashed {
-            self.run.story.push((now, format!("{node} crashes")));
+            self.run.events.push((now, format!("{node} crashes")));
             let is_here = |pending: &mut Pending| pending.node == node;
             let lost = self.clients.iter_mut().filter_map(|(it, _)| it.take_if(is_here));
             for pending in lost.collect::<Vec<_>>() {
-                self.end(pending.place, Outcome::Unknown("the node crashed".to_owned()));
+                self.end(pending.index, Outcome::Unknown("the node crashed".to_owned()));
             }
         }
-        self.run.broken = self.run.broken.take().or(broken);
+        self.run.violation = self.run.violation.take().or(violation);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use proto::ensemble::observe::v1::watch_response::Seen;
+use proto::ensemble::observe::v1::watch_response::Payload;
 use proto::ensemble::observe::v1::{LogLevel, LogLine};
 use serde_json::{Map, Value};
 use tokio::sync::broadcast;
@@ -62,12 +62,19 @@ impl Default for Logs {
 
 impl Logs {
     /// Subscribes to lines of this level and above.
-    pub(crate) fn watch(&self, least: LogLevel) -> LogSubscription {
-        self.0.watchers[least as usize].fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn watch(&self, min_level: LogLevel) -> LogSubscription {
+        self.0.watchers[min_level as usize].fetch_add(1, Ordering::Relaxed);
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
         seconds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let lines = self.0.lines.subscribe();
-        LogSubscription { logs: self.clone(), lines, least, seconds, room: RATE_LIMIT, missed: 0 }
+        LogSubscription {
+            logs: self.clone(),
+            lines,
+            min_level,
+            seconds,
+            remaining: RATE_LIMIT,
+            missed: 0,
+        }
     }
 
     fn is_watched(&self, level: LogLevel) -> bool {
@@ -102,14 +109,15 @@ fn level(level: Level) -> LogLevel {
 
 fn line(level: LogLevel, target: &str, Fields(mut fields): Fields) -> LogLine {
     let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut cut = Truncator { room: TEXT_LIMIT, truncated: false };
+    let mut truncator = Truncator { remaining: TEXT_LIMIT, truncated: false };
     let message = match fields.remove("message") {
-        Some(Value::String(message)) => cut.text(message),
-        Some(message) => cut.text(message.to_string()),
+        Some(Value::String(message)) => truncator.text(message),
+        Some(message) => truncator.text(message.to_string()),
         None => String::new(),
     };
     let fields = fields.into_iter();
-    let fields = fields.filter_map(|(name, value)| Some((name.into(), cut.field(name, value)?)));
+    let fields =
+        fields.filter_map(|(name, value)| Some((name.into(), truncator.field(name, value)?)));
     let fields = fields.collect::<Map<_, _>>();
     LogLine {
         at_ms: u64::try_from(at.as_millis()).unwrap_or(u64::MAX),
@@ -117,23 +125,23 @@ fn line(level: LogLevel, target: &str, Fields(mut fields): Fields) -> LogLine {
         target: truncate(target, TARGET_LIMIT).to_owned(),
         message,
         fields: Value::Object(fields).to_string(),
-        cut: cut.truncated,
+        truncated: truncator.truncated,
     }
 }
 
 /// Truncates the text of one line.
 struct Truncator {
     /// Remaining bytes.
-    room: usize,
+    remaining: usize,
     truncated: bool,
 }
 
 impl Truncator {
     fn text(&mut self, mut text: String) -> String {
-        let end = truncate(&text, self.room).len();
+        let end = truncate(&text, self.remaining).len();
         self.truncated |= end < text.len();
         text.truncate(end);
-        self.room -= end;
+        self.remaining -= end;
         text
     }
 
@@ -141,60 +149,60 @@ impl Truncator {
     fn field(&mut self, name: &str, mut value: Value) -> Option<Value> {
         // With the quotes, colon and comma.
         let length = |value: &Value| name.len() + 4 + value.to_string().len();
-        if length(&value) > self.room {
+        if length(&value) > self.remaining {
             self.truncated = true;
             if let Value::String(text) = &mut value {
                 // JSON escapes a character with up to six bytes.
-                let most = self.room.saturating_sub(name.len() + 6) / 6;
-                text.truncate(truncate(text, most).len());
+                let max_bytes = self.remaining.saturating_sub(name.len() + 6) / 6;
+                text.truncate(truncate(text, max_bytes).len());
             }
         }
-        self.room = self.room.checked_sub(length(&value))?;
+        self.remaining = self.remaining.checked_sub(length(&value))?;
         Some(value)
     }
 }
 
-/// Returns the longest prefix of whole characters that fits into `most` bytes.
-fn truncate(text: &str, most: usize) -> &str {
-    &text[..text.floor_char_boundary(most)]
+/// Returns the longest prefix of whole characters that fits into `max_bytes` bytes.
+fn truncate(text: &str, max_bytes: usize) -> &str {
+    &text[..text.floor_char_boundary(max_bytes)]
 }
 
 #[derive(Debug)]
 pub(crate) struct LogSubscription {
     logs: Logs,
     lines: broadcast::Receiver<Arc<LogLine>>,
-    least: LogLevel,
+    min_level: LogLevel,
     seconds: Interval,
     /// Lines that can still be sent in this second.
-    room: usize,
+    remaining: usize,
     /// Missed lines that were not reported yet.
     missed: u64,
 }
 
 impl Drop for LogSubscription {
     fn drop(&mut self) {
-        self.logs.0.watchers[self.least as usize].fetch_sub(1, Ordering::Relaxed);
+        self.logs.0.watchers[self.min_level as usize].fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl LogSubscription {
     /// Returns the next line or, at most once per second, the number of missed lines. It is cancel
     /// safe.
-    pub(crate) async fn next(&mut self) -> Seen {
+    pub(crate) async fn next(&mut self) -> Payload {
         loop {
             tokio::select! {
                 biased;
                 _ = self.seconds.tick() => {
-                    self.room = RATE_LIMIT;
+                    self.remaining = RATE_LIMIT;
                     if self.missed > 0 {
-                        return Seen::MissedLogs(std::mem::take(&mut self.missed));
+                        return Payload::MissedLogs(std::mem::take(&mut self.missed));
                     }
                 }
                 line = self.lines.recv() => match line {
-                    Ok(line) if line.level > self.least.into() => (),
-                    Ok(line) if self.room > 0 => {
-                        self.room -= 1;
-                        return Seen::Log(Arc::unwrap_or_clone(line));
+                    Ok(line) if line.level > self.min_level.into() => (),
+                    Ok(line) if self.remaining > 0 => {
+                        self.remaining -= 1;
+                        return Payload::Log(Arc::unwrap_or_clone(line));
                     }
                     Ok(_) => self.missed += 1,
                     Err(RecvError::Lagged(missed)) => self.missed += missed,
@@ -263,12 +271,12 @@ mod tests {
         tracing::subscriber::with_default(registry().with(logs.clone()), write);
     }
 
-    async fn next(subscription: &mut LogSubscription) -> Seen {
+    async fn next(subscription: &mut LogSubscription) -> Payload {
         tokio::time::timeout(Duration::from_secs(60), subscription.next()).await.expect("in time")
     }
 
     async fn line(subscription: &mut LogSubscription) -> LogLine {
-        let Seen::Log(line) = next(subscription).await else { panic!("a line is next") };
+        let Payload::Log(line) = next(subscription).await else { panic!("a line is next") };
         line
     }
 
@@ -277,7 +285,7 @@ mod tests {
         let logs = Logs::default();
         let mut subscription = logs.watch(LogLevel::Info);
         write(&logs, || {
-            debug!("too trifling");
+            debug!("below the level");
             info!(target: "h2::frame", "of the transport");
             warn!(address = "1.2.3.4:5", tries = 3, "link <b>broken</b>");
             error!(target: "event", "lost");
@@ -285,7 +293,10 @@ mod tests {
         let first = line(&mut subscription).await;
         assert_eq!((first.level(), &*first.message), (LogLevel::Warn, "link <b>broken</b>"));
         assert_eq!(first.fields, r#"{"address":"1.2.3.4:5","tries":3}"#);
-        assert_eq!((&*first.target, first.cut), ("chassis::telemetry::logs::tests", false));
+        assert_eq!(
+            (&*first.target, first.truncated),
+            ("chassis::telemetry::log_stream::tests", false)
+        );
         assert!(first.at_ms > 1_700_000_000_000, "{first:?}");
         let second = line(&mut subscription).await;
         assert_eq!((second.level(), &*second.target), (LogLevel::Error, "event"));
@@ -298,7 +309,7 @@ mod tests {
     async fn line_has_the_ids_of_its_span() {
         let logs = Logs::default();
         let mut subscription = logs.watch(LogLevel::Info);
-        let span = Span::carried(Trace(Some([1; 25])));
+        let span = Span::from_trace(Trace(Some([1; 25])));
         span.scope(async { write(&logs, || info!("inside")) }).await;
         let ids = format!(r#"{{"span_id":"{}","trace_id":"{}"}}"#, "01".repeat(8), "01".repeat(16));
         assert_eq!(line(&mut subscription).await.fields, ids);
@@ -317,7 +328,7 @@ mod tests {
         for _ in 0..3 {
             let line = line(&mut subscription).await;
             let length = line.message.len() + line.fields.len();
-            assert!(line.cut && length <= TEXT_LIMIT + 2, "{length} bytes");
+            assert!(line.truncated && length <= TEXT_LIMIT + 2, "{length} bytes");
             assert!(length > TEXT_LIMIT / 8, "as much as fits: {length} bytes");
             let fields = serde_json::from_str::<Map<_, _>>(&line.fields).expect("an object");
             assert!(line.message != "short" || fields["first"] == 1, "{fields:?}");
@@ -331,17 +342,20 @@ mod tests {
         // This exceeds both the buffer and the rate limit.
         let count = 2 * LINES_LIMIT as u64;
         write(&logs, || (0..count).for_each(|number| info!(number, "a line")));
-        let began = Instant::now();
-        let (mut told, mut missed) = (0, 0);
-        while told + missed < count {
-            if let Seen::MissedLogs(more) = next(&mut subscription).await {
+        let started = Instant::now();
+        let (mut received, mut missed) = (0, 0);
+        while received + missed < count {
+            if let Payload::MissedLogs(more) = next(&mut subscription).await {
                 missed += more;
             } else {
-                told += 1;
+                received += 1;
             }
         }
-        assert_eq!(told + missed, count);
-        let seconds = began.elapsed().as_secs() + 2;
-        assert!((1..=seconds).contains(&(told / RATE_LIMIT as u64)), "{told} in {seconds} s");
+        assert_eq!(received + missed, count);
+        let seconds = started.elapsed().as_secs() + 2;
+        assert!(
+            (1..=seconds).contains(&(received / RATE_LIMIT as u64)),
+            "{received} in {seconds} s"
+        );
     }
 }

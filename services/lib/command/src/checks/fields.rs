@@ -1,4 +1,4 @@
-//! Reads numbers and texts from views, which may contain anything.
+//! Reads numbers and texts from the fields of views, which are untrusted JSON.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
@@ -32,13 +32,9 @@ pub fn optional<T>(
     if value.is_null() { Some(None) } else { read(value).map(Some) }
 }
 
-/// The items of a list. Returns `None` if there are more than `most` or one is malformed.
-pub fn list<T>(
-    value: &Value,
-    most: usize,
-    read: impl FnMut(&Value) -> Option<T>,
-) -> Option<Vec<T>> {
-    let list = value.as_array().filter(|list| list.len() <= most)?;
+/// The items of a list. Returns `None` if there are more than `max` or one is malformed.
+pub fn list<T>(value: &Value, max: usize, read: impl FnMut(&Value) -> Option<T>) -> Option<Vec<T>> {
+    let list = value.as_array().filter(|list| list.len() <= max)?;
     list.iter().map(read).collect()
 }
 

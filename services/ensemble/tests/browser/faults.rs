@@ -4,12 +4,12 @@ use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::page::{Page, keys};
-use crate::site::eventually;
+use crate::sandbox::eventually;
 
-/// Injects and removes faults in the overview.
+/// Injects and heals faults in the overview.
 pub(crate) fn test_fault_menu(cluster: &Cluster, page: &Page) {
     menu(page);
-    cut(cluster, page);
+    partition(cluster, page);
     delay_and_drop(page);
     crash(cluster, page);
 }
@@ -69,60 +69,60 @@ fn menu(page: &Page) {
     page.expect_text("#panel-title", "Overlay B");
 }
 
-fn cut(cluster: &Cluster, page: &Page) {
-    move_focus(page, keys::TAB, "break-cut-open");
+fn partition(cluster: &Cluster, page: &Page) {
+    move_focus(page, keys::TAB, "fault-partition-open");
     page.press(keys::ENTER);
     move_focus(page, keys::TAB, "C");
     page.press(" ");
-    move_focus(page, keys::TAB, "break-cut");
+    move_focus(page, keys::TAB, "fault-partition");
     page.press(keys::ENTER);
-    page.expect_text("#break-result", "Done: cut overlay/B.");
-    page.expect_text("#break-marks", "cut from C");
-    page.expect("#overview [data-node='overlay/B'][data-broken] .token-mark");
-    page.expect("#overview [data-link='overlay/B|overlay/C'][data-cut]");
+    page.expect_text("#fault-result", "Done: partition overlay/B.");
+    page.expect_text("#fault-list", "partitioned from C");
+    page.expect("#overview [data-node='overlay/B'][data-faulty] .glyph-mark");
+    page.expect("#overview [data-link='overlay/B|overlay/C'][data-partitioned]");
     page.expect_text("#overview-summary", "1 with injected faults");
-    let answer = cluster.site.run(&["overlay", "forward", "hello"]);
-    let error = String::from_utf8_lossy(&answer.stderr).into_owned();
+    let response = cluster.sandbox.run(&["overlay", "forward", "hello"]);
+    let error = String::from_utf8_lossy(&response.stderr).into_owned();
     assert!(error.contains("missing"), "{error}");
 }
 
 fn delay_and_drop(page: &Page) {
-    page.click("#break-delay-open");
-    page.fill("#break-least", "1");
-    page.fill("#break-most", "9");
-    page.click("#break-delay");
-    page.expect_text("#break-marks", "delayed 1–9 ms");
-    page.click("#break-drop-open");
-    page.fill("#break-percent", "30");
-    page.click("#break-drop");
-    page.expect_text("#break-marks", "drops 30 %");
-    page.expect_text("#overview [data-node='overlay/B'] .token-fault", "3 faults");
+    page.click("#fault-delay-open");
+    page.fill("#fault-min", "1");
+    page.fill("#fault-max", "9");
+    page.click("#fault-delay");
+    page.expect_text("#fault-list", "delayed 1–9 ms");
+    page.click("#fault-drop-open");
+    page.fill("#fault-percent", "30");
+    page.click("#fault-drop");
+    page.expect_text("#fault-list", "drops 30 %");
+    page.expect_text("#overview [data-node='overlay/B'] .glyph-fault", "3 faults");
     // A new page shows the faults too.
     page.reload();
-    page.expect_text("#overview [data-node='overlay/B'] .token-fault", "3 faults");
+    page.expect_text("#overview [data-node='overlay/B'] .glyph-fault", "3 faults");
     page.click("#overview [data-node='overlay/B']");
-    page.click("#break-heal");
-    page.expect_text("#break-result", "All faults of overlay/B are removed.");
-    page.expect_gone("#break-marks li");
-    page.expect_gone("#overview [data-broken]");
-    page.expect_gone("#overview [data-cut]");
+    page.click("#fault-heal");
+    page.expect_text("#fault-result", "All faults of overlay/B are healed.");
+    page.expect_gone("#fault-list li");
+    page.expect_gone("#overview [data-faulty]");
+    page.expect_gone("#overview [data-partitioned]");
     page.expect_text("#feed", "heal overlay/B");
-    page.click("#break-cut-open");
-    page.click("#break-cut");
-    page.expect_text("#break-result", "Choose at least one peer");
+    page.click("#fault-partition-open");
+    page.click("#fault-partition");
+    page.expect_text("#fault-result", "Choose at least one peer");
 }
 
 fn crash(cluster: &Cluster, page: &Page) {
-    let process = || cluster.site.service("overlay-f")["pid"].as_u64();
+    let process = || cluster.sandbox.service("overlay-f")["pid"].as_u64();
     let before = process();
     page.click("#overview [data-node='overlay/F']");
     page.expect_text("#panel-title", "Overlay F");
-    page.click("#break-crash-open");
-    page.click("#break-crash");
-    page.click("#break-crash-no");
-    page.expect_gone("#break-crash-yes");
-    page.click("#break-crash");
-    page.click("#break-crash-yes");
+    page.click("#fault-crash-open");
+    page.click("#fault-crash");
+    page.click("#fault-crash-no");
+    page.expect_gone("#fault-crash-yes");
+    page.click("#fault-crash");
+    page.click("#fault-crash-yes");
     eventually("another process runs", || process().filter(|now| Some(*now) != before));
     page.expect_text("#panel-health", "Serving");
     page.expect_text("#feed", "crash overlay/F");
@@ -138,7 +138,7 @@ pub(crate) fn test_lost_console(cluster: &mut Cluster, page: &mut Page) {
     cluster.console.kill();
     page.expect_text("#connection", "Stale for");
     page.expect("html[data-connection=stale]");
-    page.command("overlay forward hello", "The console does not answer");
+    page.command("overlay forward hello", "The console does not respond");
     cluster.start_console(&[]);
     page.expect_text("#connection", "Live");
     page.wait_until(

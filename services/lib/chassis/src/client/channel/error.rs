@@ -1,0 +1,79 @@
+//! Classifies and describes the errors of gRPC calls.
+
+use tonic::{Code, ConnectError, Status, TimeoutExpired};
+
+/// The beginning of a status message that generated clients create when the channel is not ready.
+/// Such a status has no source.
+const NOT_READY: &str = "Service was not ready";
+/// The reason of a call that a server responded to with something other than HTTP/2.
+const NOT_GRPC: &str = "this port does not speak gRPC, or only with TLS; check the address";
+/// The reason of a call whose service or method the server does not have.
+const NO_SERVICE: &str = "this port belongs to another kind of server; check the address";
+
+/// Returns the innermost error, because tonic's outermost one says only `transport error`.
+pub(super) fn root_cause(mut error: &(dyn std::error::Error + 'static)) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    match error.downcast_ref::<h2::Error>() {
+        // This side has closed the connection, because it cannot parse what it received.
+        Some(error) if error.is_go_away() && error.is_library() => NOT_GRPC.to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+/// Why a call ended without a response from the other process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransportError {
+    /// There was no connection, so the request was not sent.
+    NotSent,
+    /// The connection broke before the response arrived, so the request may have taken effect.
+    Broken,
+    /// The timeout of the call expired.
+    TimedOut,
+}
+
+/// Returns why a call got no response, or `None` if the other process returned this status.
+pub fn transport_error(status: &Status) -> Option<TransportError> {
+    // Only a status that was created in this process has a source.
+    let Some(source) = std::error::Error::source(status) else {
+        return status.message().starts_with(NOT_READY).then_some(TransportError::NotSent);
+    };
+    let mut next = Some(source);
+    while let Some(error) = next {
+        // hyper cancels only requests that were not sent yet.
+        let was_cancelled = error.downcast_ref().is_some_and(hyper::Error::is_canceled);
+        if was_cancelled || error.is::<ConnectError>() {
+            return Some(TransportError::NotSent);
+        }
+        if error.is::<TimeoutExpired>() {
+            return Some(TransportError::TimedOut);
+        }
+        next = error.source();
+    }
+    Some(TransportError::Broken)
+}
+
+/// Returns the reason of a failed call: the root cause if it failed in this process, otherwise the
+/// message of the status.
+pub fn reason(status: &Status) -> String {
+    match std::error::Error::source(status) {
+        Some(error) => root_cause(error),
+        // Each gRPC library has its own message for this, and some have none.
+        None if status.code() == Code::Unimplemented => NO_SERVICE.to_owned(),
+        None => status.message().to_owned(),
+    }
+}
+
+/// Describes an error with its causes like `{:#}`, but a failed call by its [`reason`].
+pub fn describe(error: &anyhow::Error) -> String {
+    let mut causes = Vec::new();
+    for cause in error.chain() {
+        if let Some(status) = cause.downcast_ref::<Status>() {
+            causes.push(reason(status));
+            break;
+        }
+        causes.push(cause.to_string());
+    }
+    causes.join(": ")
+}

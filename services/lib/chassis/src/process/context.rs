@@ -1,0 +1,37 @@
+//! [`Chassis`]: the settings and shared facilities that a role receives when it starts.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::client::channel::Connector;
+use crate::telemetry::Telemetry;
+use crate::telemetry::log_stream::Logs;
+use crate::{CommonSettings, Environment, Events, InjectedFaults, Shutdown, Traffic};
+
+/// The settings and shared facilities of a running role.
+#[derive(Debug)]
+pub struct Chassis {
+    /// The role's name.
+    pub role: &'static str,
+    /// The address to listen on.
+    pub address: SocketAddr,
+    /// The port of `address`, if it is open already.
+    pub(crate) listener: Option<tokio::net::TcpListener>,
+    /// The settings that all roles share.
+    pub common: CommonSettings,
+    /// The variables with the role's own settings.
+    pub environment: Environment,
+    /// Signals that the process must stop.
+    pub shutdown: Shutdown,
+    /// Connects to peers.
+    pub connector: Connector,
+    /// Events for observers.
+    pub events: Events,
+    /// Message counts for observers.
+    pub traffic: Traffic,
+    pub(crate) logs: Logs,
+    /// Injected faults.
+    pub faults: InjectedFaults,
+    /// Metrics and traces.
+    pub telemetry: Arc<Telemetry>,
+}

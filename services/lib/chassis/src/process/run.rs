@@ -1,0 +1,185 @@
+//! The `main` of every role: parses the arguments, starts the runtime and the telemetry, and runs
+//! the role until shutdown.
+
+use std::env;
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use tracing::{error, info};
+
+use crate::client::channel::Connector;
+use crate::client::health;
+use crate::platform::shim;
+use crate::process::role::listen_address;
+use crate::process::settings::{self, CommonSettings, Environment, Settings};
+use crate::server::clear_text::reject_clear_text;
+use crate::telemetry::log_stream::Logs;
+use crate::telemetry::{Telemetry, log_output};
+use crate::{Chassis, Events, InjectedFaults, Role, Shutdown, Tls, Traffic, platform};
+
+/// The `main` of a role's binary.
+pub fn run(role: &'static Role) -> ExitCode {
+    run_role(role, role.name, env::args().skip(1).collect())
+}
+
+/// Runs a role with these arguments in its own runtime until it ends. `program` is what the user
+/// types before the arguments.
+pub fn run_role(role: &'static Role, program: &str, arguments: Vec<String>) -> ExitCode {
+    let usage = |problem: &str| {
+        eprintln!("{}: {problem}; see `{program} --help`", role.name);
+        ExitCode::from(2)
+    };
+    let mut environment = Environment::of_process();
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["-h" | "--help", ..] => {
+            print!("{}", help(role, program));
+            return ExitCode::SUCCESS;
+        }
+        ["-V" | "--version", ..] => {
+            println!("{} {}", role.name, env!("CARGO_PKG_VERSION"));
+            return ExitCode::SUCCESS;
+        }
+        [shim::ARGUMENT] => return shim::run(),
+        ["health"] => return exit_code(role, probe(role, &environment, "")),
+        ["health", service] => return exit_code(role, probe(role, &environment, service)),
+        ref given if let Some(option) = given.iter().find(|word| word.starts_with('-')) => {
+            return usage(&format!("{option}: no such option"));
+        }
+        ref given if given.len() > role.arguments.len() => {
+            return usage(&format!("{}: too many arguments", given[role.arguments.len()]));
+        }
+        ref given => {
+            for (name, value) in role.arguments.iter().zip(given) {
+                environment.set(name, (*value).to_owned());
+            }
+        }
+    }
+    run_process(role, environment).unwrap_or_else(|error| exit_code(role, Err(error)))
+}
+
+fn exit_code(role: &Role, result: anyhow::Result<()>) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{}: {error:#}", role.name);
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Implements `ROLE health`.
+fn probe(role: &Role, environment: &Environment, service: &str) -> anyhow::Result<()> {
+    let common: CommonSettings = environment.read()?;
+    let address = listen_address(role, &common, environment)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let tls_dir = common.tls_dir.as_deref().map(Path::new);
+    let check = health::check(address, tls_dir, service, Duration::from_secs(2));
+    match runtime.block_on(check)? {
+        health::Status::Serving => Ok(()),
+        health::Status::NotServing => bail!("{address} reports that it is not serving"),
+    }
+}
+
+/// Runs the process until shutdown. Errors before the log exists are returned; later ones are
+/// logged too.
+fn run_process(role: &'static Role, environment: Environment) -> anyhow::Result<ExitCode> {
+    let common: CommonSettings = environment.read()?;
+    platform::raise_file_limit();
+    let address = role.check(&environment)?;
+    let mut runtime = match common.threads {
+        1 => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
+    if common.threads > 1 {
+        runtime.worker_threads(common.threads);
+    }
+    let runtime = runtime.enable_all().build().context("starting the runtime")?;
+    let code = runtime.block_on(async {
+        // The log exports spans. If the telemetry fails to start, the log reports it.
+        let telemetry = start_telemetry(role, address, &common, &environment);
+        let tracer = telemetry.as_ref().ok().and_then(|(telemetry, _)| telemetry.tracer());
+        let logs = log_output::init(role.name, &common, tracer)?;
+        let result = start_role(role, address, common, environment, logs, telemetry).await;
+        match &result {
+            Ok(()) => info!("stopped"),
+            Err(reason) => error!(reason = format!("{reason:#}"), "fatal error"),
+        }
+        Ok(if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    });
+    // Does not wait for blocking tasks.
+    runtime.shutdown_background();
+    code
+}
+
+fn start_telemetry(
+    role: &Role,
+    address: SocketAddr,
+    common: &CommonSettings,
+    environment: &Environment,
+) -> anyhow::Result<(Arc<Telemetry>, Connector)> {
+    let mut tls = common.tls_dir.as_deref().map(Path::new).map(Tls::read).transpose()?;
+    if let Some(tls) = &mut tls {
+        tls.optional = common.tls_optional == settings::Switch::On;
+    }
+    let connector = Connector::new(tls);
+    reject_clear_text(common.bound(address), connector.is_secure())?;
+    Ok((Arc::new(Telemetry::start(role.name, environment, &connector)?), connector))
+}
+
+async fn start_role(
+    role: &'static Role,
+    address: SocketAddr,
+    common: CommonSettings,
+    environment: Environment,
+    logs: Logs,
+    telemetry: anyhow::Result<(Arc<Telemetry>, Connector)>,
+) -> anyhow::Result<()> {
+    let (telemetry, connector) = telemetry?;
+    let shutdown = Shutdown::listen(common.exit_with_parent == settings::Switch::On)?;
+    let chassis = Chassis {
+        role: role.name,
+        address,
+        listener: None,
+        connector,
+        events: Events::default(),
+        traffic: Traffic::default(),
+        logs,
+        faults: InjectedFaults::default(),
+        telemetry: telemetry.clone(),
+        shutdown,
+        common,
+        environment,
+    };
+    let result = (role.start)(chassis).await;
+    telemetry.flush().await;
+    result
+}
+
+fn help(role: &Role, program: &str) -> String {
+    let mut text = String::new();
+    let arguments: Vec<_> = role.arguments.iter().map(|name| format!(" [{name}]")).collect();
+    let _ = writeln!(text, "{}\n", role.about);
+    let _ = writeln!(text, "Usage: {program}{}", arguments.concat());
+    let _ = writeln!(text, "       {program} health [SERVICE]   checks the running process\n");
+    for (prefix, variables) in [role.variables, (CommonSettings::PREFIX, CommonSettings::VARIABLES)]
+    {
+        for variable in variables {
+            let _ = write!(text, "{prefix}{}", variable.field.to_uppercase());
+            if !variable.default.is_empty() {
+                let _ = write!(text, "={}", variable.default);
+            }
+            let _ =
+                writeln!(text, "\n    {}", variable.description.trim().replace("\n ", "\n    "));
+        }
+    }
+    let _ = writeln!(
+        text,
+        "OTEL_EXPORTER_OTLP_ENDPOINT, and the other standard OTEL_ variables\n    The collector that receives traces and metrics over gRPC: http://HOST:PORT, or\n    https://HOST:PORT for mutual TLS. OTEL_EXPORTER_OTLP_TRACES_ENDPOINT and\n    OTEL_EXPORTER_OTLP_METRICS_ENDPOINT set it for one of them. Default: no export."
+    );
+    text
+}

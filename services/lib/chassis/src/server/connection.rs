@@ -1,0 +1,164 @@
+//! Serves one connection: the TLS handshake, then HTTP/1 or HTTP/2 until it closes.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::Router;
+use http::{Request, header};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, Semaphore};
+use tokio_rustls::TlsAcceptor;
+use tracing::{debug, warn};
+
+use crate::client::channel::Stream;
+use crate::server::health;
+use crate::server::listener::{KEEP_ALIVE_INTERVAL, accept};
+use crate::server::middleware::Calls;
+use crate::{Shutdown, Tls};
+
+/// A connection is closed if its TLS handshake or first request takes longer.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+const STREAM_LIMIT: u32 = 1024;
+/// HTTP/2 flow control window of a stream, in bytes.
+const WINDOW: u32 = 1 << 20;
+
+/// Whether a client does not start with a TLS handshake, which is a record of type 22 (RFC 8446,
+/// 5.1).
+async fn begins_in_clear_text(stream: &TcpStream) -> bool {
+    let mut first = [0];
+    let peeked = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, stream.peek(&mut first)).await;
+    matches!(peeked, Ok(Ok(1))) && first != [22]
+}
+
+/// The state that all connections to a port share.
+#[derive(Clone)]
+pub(super) struct Port {
+    pub(super) tls: Option<Tls>,
+    pub(super) router: Router,
+    /// The part of `router` that clients without a certificate can use.
+    pub(super) pages: Option<Router>,
+    pub(super) health: health::Page,
+    pub(super) calls: Arc<Calls>,
+    pub(super) shutdown: Shutdown,
+}
+
+impl Port {
+    pub(super) async fn accept(
+        &self,
+        listener: TcpListener,
+        limit: Arc<Semaphore>,
+        grace: Duration,
+    ) {
+        let serve = |stream, peer| self.clone().serve(stream, peer);
+        accept(listener, limit, self.shutdown.clone(), grace, serve).await;
+    }
+
+    async fn serve(mut self, stream: TcpStream, peer: SocketAddr) {
+        let _ = stream.set_nodelay(true);
+        let optional = self.tls.as_ref().is_some_and(|tls| tls.optional);
+        if optional && begins_in_clear_text(&stream).await {
+            self.tls = None;
+        }
+        let stream: Box<dyn Stream> = match &self.tls {
+            None => Box::new(stream),
+            Some(tls) => {
+                let pages = self.pages.take();
+                let config = if pages.is_some() { tls.public_server() } else { tls.server() };
+                let accepting = TlsAcceptor::from(config).accept(stream);
+                let mut shutdown = self.shutdown.clone();
+                let accepted = tokio::select! {
+                    accepted = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, accepting) => accepted,
+                    () = shutdown.requested() => return,
+                };
+                match accepted {
+                    Ok(Ok(stream)) => {
+                        if let (Some(pages), None) = (pages, stream.get_ref().1.peer_certificates())
+                        {
+                            self.router = pages;
+                        }
+                        Box::new(stream)
+                    }
+                    Ok(Err(error)) => {
+                        warn!(%peer, %error, "TLS handshake failed");
+                        return;
+                    }
+                    Err(_) => return debug!(%peer, "TLS handshake timed out"),
+                }
+            }
+        };
+        self.serve_http(stream, peer).await;
+    }
+
+    async fn serve_http(self, stream: Box<dyn Stream>, peer: SocketAddr) {
+        let has_request = Arc::new(AtomicBool::new(false));
+        let closing = Arc::new(Notify::new());
+        let service = service_fn({
+            let (router, calls, has_request) =
+                (self.router, self.calls.clone(), has_request.clone());
+            let (closing, health) = (closing.clone(), self.health);
+            move |request: Request<Incoming>| {
+                has_request.store(true, Ordering::Relaxed);
+                let (router, call) = (router.clone(), calls.begin(request.uri().path()));
+                let closing = closing.clone();
+                let is_health = request.uri().path() == health::Page::PATH;
+                let health = is_health.then(|| health.respond(request.method()));
+                async move {
+                    let mut response = match health {
+                        Some(response) => call.record_response(response),
+                        None => call.handle(router, request).await,
+                    };
+                    let headers = response.headers_mut();
+                    if headers.get(header::CONNECTION).is_some_and(|value| value == "close") {
+                        // HTTP/2 has no such header, so the connection is closed instead.
+                        headers.remove(header::CONNECTION);
+                        closing.notify_one();
+                    }
+                    Ok::<_, Infallible>(response)
+                }
+            }
+        });
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        builder.http1().timer(TokioTimer::new()).header_read_timeout(FIRST_REQUEST_TIMEOUT);
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+            .max_concurrent_streams(STREAM_LIMIT)
+            .initial_stream_window_size(WINDOW)
+            .initial_connection_window_size(2 * WINDOW);
+        let connection = builder.serve_connection(TokioIo::new(stream), service);
+        tokio::pin!(connection);
+        let mut shutdown = self.shutdown;
+        let no_request = async {
+            tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
+            if has_request.load(Ordering::Relaxed) {
+                std::future::pending::<()>().await;
+            }
+        };
+        let result = tokio::select! {
+            result = connection.as_mut() => Some(result),
+            () = shutdown.requested() => None,
+            () = no_request => None,
+            () = closing.notified() => None,
+        };
+        let result = match result {
+            Some(result) => result,
+            None => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(error) = result {
+            debug!(%peer, %error, "connection ended");
+        }
+    }
+}

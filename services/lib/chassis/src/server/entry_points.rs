@@ -1,0 +1,232 @@
+//! The `serve*` methods of [`Chassis`]. Each serves a role's services beside health, metrics,
+//! reflection and observation on one port, until shutdown.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::ensemble::faults::v1::fault_service_server::FaultServiceServer;
+use proto::ensemble::observe::v1::observe_service_server::ObserveServiceServer;
+use protocol::{NodeId, Protocol};
+use serde::Serialize;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tonic_health::ServingStatus;
+use tracing::{info, warn};
+
+use crate::client::health::READINESS;
+use crate::server::clear_text::reject_clear_text;
+use crate::server::connection::Port;
+use crate::server::fault_service::FaultInjector;
+use crate::server::health::{self, report_readiness};
+use crate::server::listener::{listen, watch_address};
+use crate::server::middleware::Calls;
+use crate::server::observe::{Observer, ViewRequest};
+use crate::server::routes::router;
+use crate::server::services::with_reflection;
+use crate::{Chassis, Inbox, Services, Switch};
+
+/// How often metrics are refreshed if they are pushed to a collector.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+impl Chassis {
+    /// Serves these services and runs a protocol until shutdown. `node` is the name of this process
+    /// in its system, `peers` translates the names of its peers, `on_view` receives each view, also
+    /// before metrics are read, and `driver` runs the protocol.
+    pub async fn serve_protocol<P: Protocol>(
+        self,
+        node: &str,
+        services: Services,
+        inbox: Inbox<P>,
+        peers: impl Fn(&str) -> Option<NodeId> + Send + Sync + 'static,
+        on_view: impl Fn(P::View) + Send + Sync + 'static,
+        driver: impl Future<Output = anyhow::Result<Infallible>>,
+    ) -> anyhow::Result<()> {
+        let on_view = Arc::new(on_view);
+        let request_view: ViewRequest = Arc::new(move || {
+            let (inbox, on_view) = (inbox.clone(), on_view.clone());
+            Box::pin(async move {
+                let view = inbox.view().await?;
+                let json = serde_json::to_value(&view).ok();
+                on_view(view);
+                json
+            })
+        });
+        let mut services = self.with_observer(node, services, request_view.clone());
+        if self.common.faults == Switch::On {
+            if !self.common.bound(self.address).ip().is_loopback() {
+                warn!("anyone who can reach this port can inject faults");
+            }
+            let injector = FaultInjector { faults: self.faults.clone(), names: Arc::new(peers) };
+            services = services.with(FaultServiceServer::new(injector));
+        }
+        self.serve_refreshed(services, Some(request_view), driver).await
+    }
+
+    /// Serves these services until shutdown, for a role without a protocol. `node` is the name of
+    /// this process in its system, and `view` returns what observers see.
+    pub async fn serve_view<V: Serialize>(
+        self,
+        node: &str,
+        services: Services,
+        view: impl Fn() -> V + Send + Sync + 'static,
+    ) -> anyhow::Result<()> {
+        let view = Arc::new(move || serde_json::to_value(view()).ok());
+        self.telemetry.export_view(view.clone());
+        let request_view: ViewRequest = Arc::new(move || {
+            let view = view();
+            Box::pin(async move { view })
+        });
+        let services = self.with_observer(node, services, request_view);
+        self.serve_refreshed(services, None, std::future::pending()).await
+    }
+
+    /// Serves like [`Self::serve_view`], for a role whose own port does not speak gRPC. `work`
+    /// serves that port. It ends after shutdown is requested, and is cancelled after the grace
+    /// period.
+    pub async fn serve_view_beside<V: Serialize>(
+        self,
+        node: &str,
+        services: Services,
+        view: impl Fn() -> V + Send + Sync + 'static,
+        work: impl Future<Output = anyhow::Result<()>>,
+    ) -> anyhow::Result<()> {
+        let mut shutdown = self.shutdown.clone();
+        let grace = Duration::from_millis(self.common.grace_ms);
+        let work = async {
+            tokio::select! {
+                result = work => result,
+                () = async { shutdown.requested().await; tokio::time::sleep(grace).await } => {
+                    warn!(?grace, "closed at the shutdown deadline with requests in progress");
+                    Ok(())
+                }
+            }
+        };
+        tokio::try_join!(self.serve_view(node, services, view), work).map(|_| ())
+    }
+
+    fn with_observer(&self, node: &str, services: Services, request_view: ViewRequest) -> Services {
+        self.telemetry.set_node_name(node);
+        let observer = Observer {
+            role: self.role,
+            node: node.into(),
+            started: Instant::now(),
+            events: self.events.clone(),
+            traffic: self.traffic.clone(),
+            logs: self.logs.clone(),
+            request_view,
+            ready: services.ready.iter().map(|(_, ready)| ready.clone()).collect(),
+            shutdown: self.shutdown.clone(),
+        };
+        services.with(ObserveServiceServer::new(observer))
+    }
+
+    /// Serves these services until shutdown while `driver` runs.
+    ///
+    /// # Errors
+    ///
+    /// The address cannot be used or was removed, or the driver failed.
+    pub async fn serve(
+        self,
+        services: Services,
+        driver: impl Future<Output = anyhow::Result<Infallible>>,
+    ) -> anyhow::Result<()> {
+        self.serve_refreshed(services, None, driver).await
+    }
+
+    async fn take_listener(&mut self) -> anyhow::Result<TcpListener> {
+        match self.listener.take() {
+            Some(listener) => Ok(listener),
+            None => listen(self.common.bound(self.address), &self.shutdown).await,
+        }
+    }
+
+    /// Reloads certificates and refreshes pushed metrics, until the set is dropped.
+    fn start_background_tasks(&self, refresh: Option<ViewRequest>) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        if let Some(tls) = self.connector.tls().cloned() {
+            tasks.spawn(tls.reload_on_change());
+        }
+        if let Some(refresh) = refresh.filter(|_| self.telemetry.pushes) {
+            tasks.spawn(refresh_metrics(refresh));
+        }
+        tasks
+    }
+
+    async fn serve_refreshed(
+        mut self,
+        services: Services,
+        refresh: Option<ViewRequest>,
+        driver: impl Future<Output = anyhow::Result<Infallible>>,
+    ) -> anyhow::Result<()> {
+        let (health, health_server) = tonic_health::server::health_reporter();
+        let names = [&services.names[..], &["", READINESS]].concat();
+        // tonic-health starts with the status SERVING for the whole process.
+        for name in &names {
+            health.set_service_status(*name, ServingStatus::NotServing).await;
+        }
+        let (ready, calls) = (services.ready.clone(), Arc::new(Calls::new(&self.telemetry)?));
+        let mut services = with_reflection(services.with(health_server))?;
+        let second = services.second_listener.take();
+        if let Some((address, ..)) = &second {
+            reject_clear_text(*address, self.connector.is_secure())?;
+        }
+        let pages = services.pages.clone();
+        let router = router(services.routes, services.pages, &self.telemetry, refresh.clone());
+        let listener = self.take_listener().await?;
+        let (tls, shutdown) = (self.connector.tls().cloned(), self.shutdown.clone());
+        let page = health::Page { ready: ready.clone().into(), shutdown: shutdown.clone() };
+        let port = Port { tls, router, pages, health: page, calls, shutdown };
+        let second = match second {
+            Some((address, router)) => {
+                let listener = listen(address, &self.shutdown).await?;
+                Some((listener, Port { router, pages: None, ..port.clone() }))
+            }
+            None => None,
+        };
+        let _background = self.start_background_tasks(refresh);
+        let mut reports = JoinSet::new();
+        for name in &names {
+            let relevant = ready.iter().filter(|(ready, _)| ready == name || *name == READINESS);
+            let ready = relevant.map(|(_, ready)| ready.clone()).collect::<Vec<_>>();
+            match ready.is_empty() {
+                true => health.set_service_status(*name, ServingStatus::Serving).await,
+                false => drop(reports.spawn(report_readiness(health.clone(), name, ready))),
+            }
+        }
+        info!(address = %self.address, version = env!("CARGO_PKG_VERSION"), "serving");
+        let mut shutdown = self.shutdown.clone();
+        let down = async {
+            shutdown.requested().await;
+            reports.shutdown().await;
+            for name in &names {
+                health.set_service_status(*name, ServingStatus::NotServing).await;
+            }
+        };
+        let grace = Duration::from_millis(self.common.grace_ms);
+        let limit = Arc::new(Semaphore::new(self.common.connections));
+        let second = async {
+            if let Some((listener, port)) = second {
+                port.accept(listener, limit.clone(), grace).await;
+            }
+        };
+        let both = async { tokio::join!(port.accept(listener, limit.clone(), grace), second) };
+        tokio::select! {
+            () = async { down.await; std::future::pending().await } => Ok(()),
+            _ = both => Ok(()),
+            result = driver => match result? {},
+            error = watch_address(self.address) => Err(error),
+        }
+    }
+}
+
+async fn refresh_metrics(refresh: ViewRequest) {
+    let mut interval = tokio::time::interval(REFRESH_INTERVAL);
+    loop {
+        interval.tick().await;
+        refresh().await;
+    }
+}

@@ -1,0 +1,98 @@
+//! `ensemble.faults.v1.FaultService`, which injects faults into this process. It is served only
+//! with `ENSEMBLE_FAULTS=on`.
+
+use std::process;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::ensemble::faults::v1::fault_service_server::FaultService;
+use proto::ensemble::faults::v1::partition_request::Direction;
+use proto::ensemble::faults::v1::{
+    CrashRequest, CrashResponse, DelayRequest, DelayResponse, DropRequest, DropResponse,
+    HealRequest, HealResponse, PartitionRequest, PartitionResponse, SuspendRequest,
+    SuspendResponse,
+};
+use protocol::NodeId;
+use tonic::{Request, Response, Status};
+use tracing::warn;
+
+use crate::InjectedFaults;
+use crate::server::status::invalid;
+
+/// Returns the id of the peer with this name.
+pub(crate) type PeerNames = Arc<dyn Fn(&str) -> Option<NodeId> + Send + Sync>;
+
+pub(crate) struct FaultInjector {
+    pub(crate) faults: InjectedFaults,
+    pub(crate) names: PeerNames,
+}
+
+#[tonic::async_trait]
+impl FaultService for FaultInjector {
+    async fn suspend(
+        &self,
+        request: Request<SuspendRequest>,
+    ) -> Result<Response<SuspendResponse>, Status> {
+        let period_ms = request.get_ref().period_ms;
+        if !(1..=600_000).contains(&period_ms) {
+            return Err(invalid("period_ms", "1 to 600,000"));
+        }
+        self.faults.suspend(Duration::from_millis(u64::from(period_ms)));
+        Ok(Response::new(SuspendResponse {}))
+    }
+
+    async fn partition(
+        &self,
+        request: Request<PartitionRequest>,
+    ) -> Result<Response<PartitionResponse>, Status> {
+        let request = request.into_inner();
+        let direction = request.direction();
+        let known = |name: &String| {
+            (self.names)(name).ok_or_else(|| invalid("peers", format!("there is no peer {name}")))
+        };
+        let peers = request.peers.iter().map(known).collect::<Result<Vec<_>, _>>()?;
+        warn!(peers = ?request.peers, ?direction, "fault: partition");
+        if direction != Direction::Out {
+            self.faults.block_incoming(&peers);
+        }
+        if direction != Direction::In {
+            self.faults.block_outgoing(&peers);
+        }
+        Ok(Response::new(PartitionResponse {}))
+    }
+
+    async fn delay(
+        &self,
+        request: Request<DelayRequest>,
+    ) -> Result<Response<DelayResponse>, Status> {
+        let DelayRequest { min_ms, max_ms } = *request.get_ref();
+        if min_ms > max_ms || max_ms > 60_000 {
+            return Err(invalid("max_ms", "from min_ms to 60,000"));
+        }
+        warn!(min_ms, max_ms, "fault: delay");
+        let time = |ms| Duration::from_millis(u64::from(ms));
+        self.faults.set_delay(time(min_ms)..=time(max_ms));
+        Ok(Response::new(DelayResponse {}))
+    }
+
+    async fn drop(&self, request: Request<DropRequest>) -> Result<Response<DropResponse>, Status> {
+        let probability = request.get_ref().probability;
+        if !(0.0..=1.0).contains(&probability) {
+            return Err(invalid("probability", "0 to 1"));
+        }
+        warn!(probability, "fault: drop");
+        self.faults.set_drop_probability(probability);
+        Ok(Response::new(DropResponse {}))
+    }
+
+    async fn heal(&self, _: Request<HealRequest>) -> Result<Response<HealResponse>, Status> {
+        warn!("fault: healed");
+        self.faults.heal();
+        Ok(Response::new(HealResponse {}))
+    }
+
+    async fn crash(&self, _: Request<CrashRequest>) -> Result<Response<CrashResponse>, Status> {
+        warn!("fault: crash");
+        process::exit(137);
+    }
+}

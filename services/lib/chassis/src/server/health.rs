@@ -1,0 +1,62 @@
+//! Reports the readiness of this process, at `/health` and through `grpc.health.v1`.
+
+use std::sync::Arc;
+
+use axum::response::{IntoResponse as _, Response};
+use http::{Method, StatusCode, header};
+use tokio::sync::watch;
+use tokio_stream::wrappers::WatchStream;
+use tokio_stream::{StreamExt as _, StreamMap};
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+
+use crate::Shutdown;
+
+/// The page `/health` of every HTTP port. It has the same status as the gRPC check `readiness`.
+#[derive(Clone)]
+pub(crate) struct Page {
+    /// The services that can be alive without being ready.
+    pub(crate) ready: Arc<[(&'static str, watch::Receiver<bool>)]>,
+    pub(crate) shutdown: Shutdown,
+}
+
+impl Page {
+    pub(crate) const PATH: &str = "/health";
+
+    /// Returns 200 if the process can serve requests, and 503 with the reason otherwise.
+    pub(crate) fn respond(&self, method: &Method) -> Response {
+        if ![Method::GET, Method::HEAD].contains(method) {
+            return (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, HEAD")])
+                .into_response();
+        }
+        let (status, text) = match self.ready.iter().find(|(_, ready)| !*ready.borrow()) {
+            _ if self.shutdown.is_requested() => {
+                (StatusCode::SERVICE_UNAVAILABLE, "stopping\n".to_owned())
+            }
+            Some((name, _)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} is not ready\n")),
+            None => (StatusCode::OK, "ready\n".to_owned()),
+        };
+        let text = if method == Method::HEAD { String::new() } else { text };
+        (status, [(header::CACHE_CONTROL, "no-store")], text).into_response()
+    }
+}
+
+/// Updates the health status of a service whenever its readiness changes.
+pub(super) async fn report_readiness(
+    health: HealthReporter,
+    name: &'static str,
+    ready: Vec<watch::Receiver<bool>>,
+) {
+    let changes = ready.iter().cloned().map(WatchStream::from_changes).enumerate();
+    let mut changes = changes.collect::<StreamMap<_, _>>();
+    loop {
+        let status = match ready.iter().all(|ready| *ready.borrow()) {
+            true => ServingStatus::Serving,
+            false => ServingStatus::NotServing,
+        };
+        health.set_service_status(name, status).await;
+        if changes.next().await.is_none() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Events that a role publishes to observers, such as `became leader`.
+
+use std::sync::Arc;
+
+use tokio::sync::broadcast;
+
+/// Events buffered for a slow watcher before it misses some.
+const EVENT_LIMIT: usize = 1024;
+
+/// Publishes notable events.
+#[derive(Clone, Debug)]
+pub struct Events(broadcast::Sender<Arc<str>>);
+
+impl Default for Events {
+    fn default() -> Self {
+        Self(broadcast::Sender::new(EVENT_LIMIT))
+    }
+}
+
+impl Events {
+    /// Sends an event to all watchers and to the log.
+    pub fn publish(&self, event: &str) {
+        tracing::info!(target: "event", "{event}");
+        // This fails if there are no watchers.
+        let _ = self.0.send(event.into());
+    }
+
+    pub(crate) fn subscribe(&self) -> broadcast::Receiver<Arc<str>> {
+        self.0.subscribe()
+    }
+
+    pub(crate) fn subscriber_count(&self) -> usize {
+        self.0.receiver_count()
+    }
+}

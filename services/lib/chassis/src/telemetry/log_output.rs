@@ -1,0 +1,91 @@
+//! Installs the `tracing` subscriber, which writes the log to standard output as JSON or as text.
+
+use std::fmt;
+use std::io::{self, IsTerminal as _};
+
+use anyhow::Context as _;
+use opentelemetry_sdk::trace::SdkTracer;
+use serde_json::{Map, Value};
+use tracing::{Event, Level, Metadata, Subscriber};
+use tracing_subscriber::filter::{FilterExt as _, Targets, filter_fn};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{Layer as _, Registry};
+
+use crate::process::settings::{CommonSettings, LogFormat};
+use crate::telemetry::log_stream::{Fields, Logs};
+
+pub(super) fn filter(common: &CommonSettings) -> anyhow::Result<Targets> {
+    let usage = || format!("ENSEMBLE_LOG={}: not a filter, such as info", common.log);
+    common.log.parse().with_context(usage)
+}
+
+/// Starts the log, and the export of spans if there is a tracer. Returns the part of the log that
+/// observers can watch.
+pub(crate) fn init(
+    role: &'static str,
+    common: &CommonSettings,
+    tracer: Option<SdkTracer>,
+) -> anyhow::Result<Logs> {
+    let logs = Logs::default();
+    let events = filter_fn(|metadata| metadata.is_event()).with_max_level_hint(Level::TRACE);
+    let filter = filter(common)?.and(events);
+    let pretty = match common.log_format {
+        LogFormat::Auto => io::stdout().is_terminal(),
+        LogFormat::Json => false,
+        LogFormat::Pretty => true,
+    };
+    let lines = tracing_subscriber::fmt::layer::<Registry>();
+    let lines = match pretty {
+        true => lines.with_target(false).boxed(),
+        false => lines.event_format(Json { role }).boxed(),
+    };
+    let mut layers = vec![logs.clone().and_then(lines).with_filter(filter).boxed()];
+    layers.extend(tracer.map(|tracer| {
+        let spans = tracing_opentelemetry::layer().with_tracer(tracer).with_target(false);
+        let spans = spans.with_location(false).with_threads(false).with_tracked_inactivity(false);
+        // Dependencies have many spans of their own, at lower levels.
+        let is_ours =
+            |metadata: &Metadata<'_>| metadata.is_span() && *metadata.level() <= Level::INFO;
+        spans.with_filter(filter_fn(is_ours).with_max_level_hint(Level::INFO)).boxed()
+    }));
+    tracing_subscriber::registry().with(layers).try_init().context("starting the log")?;
+    Ok(logs)
+}
+
+/// One JSON object per line: timestamp, level, service, target, message, the event's own fields and
+/// the ids of the current span.
+struct Json {
+    role: &'static str,
+}
+
+impl<S, N> FormatEvent<S, N> for Json
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let mut timestamp = String::new();
+        SystemTime.format_time(&mut Writer::new(&mut timestamp))?;
+        let mut line = Map::new();
+        line.insert("timestamp".into(), timestamp.into());
+        line.insert("level".into(), event.metadata().level().as_str().into());
+        line.insert("service".into(), self.role.into());
+        line.insert("target".into(), event.metadata().target().into());
+        let mut fields = Fields::of(event);
+        if let Some(message) = fields.0.remove("message") {
+            line.insert("message".into(), message);
+        }
+        line.extend(fields.0.into_iter().map(|(name, value)| (name.into(), value)));
+        writeln!(writer, "{}", Value::Object(line))
+    }
+}

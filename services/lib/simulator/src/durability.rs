@@ -1,0 +1,110 @@
+//! Simulates syncs, and the loss of unsynced records in a crash.
+
+use protocol::{Effect, NodeId, Protocol};
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use crate::disk::{Disk, Sync};
+use crate::member::{Arrival, Crash, CrashPoint, ScheduledCrash};
+use crate::{Event, Simulator, Step};
+
+impl<P: Protocol> Simulator<P> {
+    /// Enables torn writes: after a crash, `tear` returns the remains of the first lost record.
+    pub fn set_torn_write(&mut self, tear: fn(&P::Record, &mut StdRng) -> Option<P::Record>) {
+        self.tear = Some(tear);
+    }
+
+    /// Performs an effect, or queues it until the disk has synced. Timers are not delayed.
+    pub(super) fn perform_or_queue(
+        &mut self,
+        node: NodeId,
+        effect: Effect<P>,
+        notifications: &mut Vec<P::Notification>,
+    ) {
+        let slow = self.profile.has_slow_disks();
+        let queue = &mut self.incarnation(node).disk.queue;
+        let waits = match &effect {
+            Effect::Arm(..) | Effect::Disarm(_) => false,
+            Effect::Notify(_) | Effect::Send(..) => !queue.is_empty(),
+            Effect::Persist(_) => slow || !queue.is_empty(),
+        };
+        if waits {
+            queue.push_back(effect);
+        } else {
+            self.perform(node, effect, notifications);
+        }
+    }
+
+    /// Starts a sync of all queued records unless one is running.
+    pub(super) fn begin_sync(&mut self, node: NodeId) {
+        let disk = &self.incarnation(node).disk;
+        if disk.sync.is_some() || disk.queue.is_empty() {
+            return;
+        }
+        let records =
+            disk.queue.iter().filter(|effect| matches!(effect, Effect::Persist(_))).count();
+        let duration = self.profile.draw_sync(&mut self.random);
+        let serial = self.next_serial();
+        self.incarnation(node).disk.sync = Some(Sync { serial, records });
+        self.trace_fault(node, format_args!("syncs {records} records in {duration:?}"));
+        self.schedule_after(duration, Event::Arrive(node, Arrival::Synced(serial)));
+    }
+
+    /// Persists the records of a sync and performs the effects that waited for them. A scheduled
+    /// crash may interrupt this.
+    pub(super) fn end_sync(&mut self, node: NodeId) -> Step<P> {
+        let (records, effects) = self.incarnation(node).disk.release();
+        let mut notifications = Vec::new();
+        for record in records {
+            self.perform(node, Effect::Persist(record), &mut notifications);
+        }
+        let total = effects.len();
+        let crash = self.crash_after_sync(node, total);
+        let kept = crash.map_or(total, |crash| crash.kept);
+        for effect in effects.into_iter().take(kept) {
+            self.perform(node, effect, &mut notifications);
+        }
+        self.finish_step(node, notifications, total, crash)
+    }
+
+    /// Returns the crash if one is scheduled for the end of this sync.
+    fn crash_after_sync(&mut self, node: NodeId, released: usize) -> Option<Crash> {
+        let ScheduledCrash { point, downtime } = self.incarnation(node).scheduled_crash?;
+        match point {
+            CrashPoint::After(_) => None,
+            CrashPoint::Any | CrashPoint::Persisting | CrashPoint::Synced => {
+                Some(Crash { kept: self.random.random_range(0..=released), downtime })
+            }
+        }
+    }
+
+    /// Decides which unsynced records survive a crash: some from the start of the queue, and
+    /// perhaps a part of the next one.
+    pub(super) fn keep_unsynced(&mut self, node: NodeId, disk: Disk<P>) {
+        let mut records = disk.into_records();
+        let waiting = records.len();
+        if waiting == 0 {
+            return;
+        }
+        let survivors = self.random.random_range(0..=waiting);
+        // Records cause no notifications.
+        let mut notifications = Vec::new();
+        for record in records.by_ref().take(survivors) {
+            self.perform(node, Effect::Persist(record), &mut notifications);
+        }
+        let torn = match (records.next(), self.tear) {
+            (Some(record), Some(tear)) => tear(&record, &mut self.random),
+            (None, _) | (_, None) => None,
+        };
+        let torn_count = usize::from(torn.is_some());
+        self.counts.torn_records += torn_count as u64;
+        self.counts.lost_records += (waiting - survivors - torn_count) as u64;
+        if let Some(torn) = torn {
+            self.perform(node, Effect::Persist(torn), &mut notifications);
+        }
+        self.trace_fault(
+            node,
+            format_args!("of {waiting} unsynced records {survivors} survive, {torn_count} torn"),
+        );
+    }
+}
