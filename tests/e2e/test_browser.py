@@ -1,20 +1,21 @@
-"""Checks the console's page in Chromium."""
+"""Tests the console's page in Chromium."""
 
-import re
 import subprocess
 
-from harness import LONGEST_CHECK, CheckFailed, check
+import pytest
 
-# `--workspace` selects the same features as `cargo test`, so that nothing is compiled again.
-COMMAND = ["cargo", "test", "--locked", "--workspace", "--test", "browser"]
+from support import cli, topology
 
 
-@check("console: the page works in Chromium", phase="end")
-def page() -> str:
-    run = subprocess.run(
-        COMMAND, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=LONGEST_CHECK
-    )
-    if run.returncode != 0:
-        raise CheckFailed(run.stdout[-30000:])
-    times = re.findall(r"^ok +([\d.]+ s)  (\w+)$", run.stdout, re.MULTILINE)
-    return ", ".join(f"{name} {time}" for time, name in times)
+@pytest.fixture
+def compiled() -> None:
+    """Compiles the browser tests outside the timeout of the test."""
+    cli.build()
+
+
+# The fixture `docker` keeps the default ports free.
+@pytest.mark.browser
+def test_console_works_in_chromium(docker, compiled):
+    # `--workspace` selects the same features as `cargo test`, so that nothing is compiled again.
+    command = ["cargo", "test", "--locked", "--workspace", "--test", "browser"]
+    assert subprocess.run(command, cwd=topology.ROOT).returncode == 0

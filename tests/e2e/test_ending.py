@@ -1,17 +1,8 @@
-"""Checks that the containers of the overlay stop cleanly."""
+"""Tests that the containers of the default profile stop cleanly."""
 
-import time
-
-import topology
-from harness import check
+from support import topology
 
 
-@check("every container of the overlay stops within its grace period", phase="end")
-def stops() -> str:
-    started = time.monotonic()
+def test_compose_stop_ends_every_container_within_its_grace_period(overlay):
     topology.compose("stop")
-    took = time.monotonic() - started
-    # The console was removed with another system.
-    topology.exited(name for name in topology.description()["services"] if name != "console")
-    topology.remove()
-    return f"all in {took:.1f} s"
+    topology.assert_exited_cleanly(topology.config()["services"])

@@ -1,94 +1,73 @@
-"""Builds and checks the images."""
+"""Tests the images."""
 
 import io
 import json
+import os
 import subprocess
 import tarfile
-import time
 
-import cli
-import topology
-from harness import LONGEST_BUILD, check, expect
+import pytest
+
+from support import cli, manifests, topology
 
 # An image above this size contains something by mistake, such as debug information.
-LIMIT_BYTES = 25_000_000
+MAX_BYTES = 25_000_000
 LABELS = ["title", "description", "source", "version", "revision", "created", "licenses"]
-# They run commands, which need a shell.
+# These images run commands, which need a shell.
 WITH_SHELL = {"ensemble/task-worker"}
-USER = "65532:65532"
+
+pytestmark = pytest.mark.usefixtures("images")
 
 
-def images() -> list[str]:
-    """The images of all services."""
-    services = topology.description(*topology.OURS)["services"].values()
-    return sorted({service["image"] for service in services})
+def inspect_images() -> dict[str, dict]:
+    """The output of `docker image inspect` for each image."""
+    names = sorted(manifests.images())
+    details = json.loads(topology.run("docker", "image", "inspect", *names))
+    return dict(zip(names, details, strict=True))
 
 
-def inspected() -> dict[str, dict]:
-    """What Docker knows about each image."""
-    found = json.loads(topology.command("docker", "image", "inspect", *images()))
-    return dict(zip(images(), found, strict=True))
+def layers(image: str) -> list[bytes]:
+    """The tar archive of each layer."""
+    saved = subprocess.run(["docker", "save", image], check=True, capture_output=True)
+    with tarfile.open(fileobj=io.BytesIO(saved.stdout)) as archive:
+        manifest = json.load(archive.extractfile("manifest.json"))
+        return [archive.extractfile(name).read() for name in manifest[0]["Layers"]]
 
 
-@check("images: a second build without changes creates the same images", phase="start")
-def built() -> str:
-    started = time.monotonic()
-    topology.compose(*topology.OURS, "build", "--quiet", seconds=LONGEST_BUILD)
-    first = time.monotonic() - started
-    before = {image: found["Id"] for image, found in inspected().items()}
-    started = time.monotonic()
-    topology.compose(*topology.OURS, "build", "--quiet", seconds=LONGEST_BUILD)
-    again = time.monotonic() - started
-    after = {image: found["Id"] for image, found in inspected().items()}
-    expect(after == before, f"{before} became {after}")
-    return f"{first:.0f} s, again {again:.1f} s"
+@pytest.mark.timeout(topology.BUILD_TIMEOUT, func_only=True)
+def test_second_build_without_changes_creates_the_same_images():
+    before = {image: details["Id"] for image, details in inspect_images().items()}
+    topology.build()
+    assert {image: details["Id"] for image, details in inspect_images().items()} == before
 
 
-@check("the command line is built", phase="start")
-def command_line() -> None:
-    """Before all other checks, because a compiler would slow down the containers."""
-    cli.built()
+def test_build_creates_the_command_line():
+    assert os.access(cli.build(), os.X_OK)
 
 
-@check("images: each is small, has labels, and runs without root", phase="start")
-def described() -> str:
-    sizes = []
-    for image, found in inspected().items():
-        size, config = found["Size"], found["Config"]
-        sizes.append(f"{image.partition('/')[2]} {size / 1e6:.2f} MB")
-        expect(size <= LIMIT_BYTES, f"{image} has {size} bytes, more than {LIMIT_BYTES}")
-        expect(config["User"] == USER, f"{image} runs as {config['User']!r}")
-        expect(config["Entrypoint"] == ["/role"], f"{image} starts {config['Entrypoint']}")
+def test_every_image_is_small_has_labels_and_runs_without_root():
+    for image, details in inspect_images().items():
+        size, config = details["Size"], details["Config"]
+        print(f"{image}: {size / 1e6:.2f} MB")
+        assert size <= MAX_BYTES, image
+        assert config["User"] == "65532:65532", image
+        assert config["Entrypoint"] == ["/role"], image
         for label in LABELS:
-            label = f"org.opencontainers.image.{label}"
-            expect(config["Labels"].get(label), f"{image} has no label {label}")
-        title = config["Labels"]["org.opencontainers.image.title"]
-        expect(f"ensemble/{title}" == image, f"{image} has the title {title}")
-    return ", ".join(sizes)
+            assert config["Labels"].get(f"org.opencontainers.image.{label}"), image
+        assert f"ensemble/{config['Labels']['org.opencontainers.image.title']}" == image
 
 
-@check(
-    "images: each contains one binary, and no other file except a shell for commands",
-    phase="start",
-)
-def empty() -> None:
-    for image in images():
-        saved = subprocess.run(
-            ["docker", "save", image], check=True, capture_output=True, timeout=topology.TIMEOUT
-        )
-        with tarfile.open(fileobj=io.BytesIO(saved.stdout)) as outer:
-            manifest = json.load(outer.extractfile("manifest.json"))
-            layers = [outer.extractfile(name).read() for name in manifest[0]["Layers"]]
-        held, folders = set(), {}
-        for layer in layers:
-            with tarfile.open(fileobj=io.BytesIO(layer)) as inner:
-                folders |= {entry.name.strip("/"): entry.uid for entry in inner if entry.isdir()}
-                held |= {entry.name for entry in inner if entry.isfile()}
+def test_every_image_contains_only_its_binary_and_at_most_a_shell():
+    for image in sorted(manifests.images()):
+        files, owners = set(), {}
+        for layer in layers(image):
+            with tarfile.open(fileobj=io.BytesIO(layer)) as archive:
+                owners |= {entry.name.strip("/"): entry.uid for entry in archive if entry.isdir()}
+                files |= {entry.name for entry in archive if entry.isfile()}
         expected = {"role"}
         if image in WITH_SHELL:
             expected.add("bin/busybox")
-            folders.pop("bin")
-        expect(held == expected, f"{image} contains {sorted(held)}")
-        # A new volume gets the owner of these folders.
-        owned = {"data": 65532, "secrets": 65532}
-        expect(folders == owned, f"{image} contains the folders {folders}")
+            owners.pop("bin")
+        assert files == expected, image
+        # A new volume gets the owner of these directories.
+        assert owners == {"data": 65532, "secrets": 65532}, image

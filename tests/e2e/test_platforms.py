@@ -1,8 +1,8 @@
-"""Checks other operating systems from Linux: links for macOS, and runs Windows programs with Wine.
-Neither is a real machine."""
+"""Tests other operating systems from Linux: links for macOS, and runs Windows programs with Wine.
+Neither is a real machine. Only `scripts/e2e --platforms` runs these tests."""
 
 import contextlib
-import functools
+import dataclasses
 import os
 import pathlib
 import shutil
@@ -11,16 +11,19 @@ import socket
 import subprocess
 import tempfile
 
-import cli
-import topology
-from harness import LONGEST_BUILD, check, expect, until
+import pytest
+
+from support import cli, topology
+from support.topology import BUILD_TIMEOUT, ROOT
+from support.wait import wait_until
 
 WINDOWS = "x86_64-pc-windows-gnu"
 # Both hosts of the overlay are on this machine, with an address each.
 HOSTS = {"HOST_1": "127.0.0.2", "HOST_2": "127.0.0.3"}
 LEADER = f"{HOSTS['HOST_1']}:50051"
-# Debian's Wine has no such library, and Rust needs one function of it.
-RANDOM = """
+HOST_1_PORTS = [50051, 50052, 50054]
+# Debian's Wine lacks bcryptprimitives.dll, and Rust needs this function of it.
+PROCESS_PRNG = """
 #include <windows.h>
 #include <ntsecapi.h>
 __declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE data, SIZE_T length) {
@@ -29,78 +32,57 @@ __declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE data, SIZE_T length) {
 """
 
 
-def cargo(*arguments: str, **environment: str) -> str:
-    """Runs cargo, and returns its output."""
-    variables = {**os.environ, **environment}
-    result = subprocess.run(
-        ["cargo", *arguments], env=variables, capture_output=True, text=True, timeout=3600
-    )
-    printed = result.stdout + result.stderr
-    expect(result.returncode == 0, f"cargo {' '.join(arguments)}: {printed[-3000:]}")
-    return printed
+@dataclasses.dataclass
+class Wine:
+    """The program that runs Windows programs, and the variables that it needs."""
 
-
-@functools.cache
-def wine() -> tuple[str, dict[str, str]] | None:
-    """The program that runs programs for Windows, and its environment. `None` if it is missing."""
-    debian = "/usr/lib/wine/wine64"
-    found = shutil.which("wine64") or shutil.which("wine") or shutil.which(debian)
-    if not found:
-        return None
-    prefix = pathlib.Path("target/wine").resolve()
-    environment = {**os.environ, "WINEPREFIX": str(prefix), "WINEDEBUG": "-all"}
-    subprocess.run([found, "wineboot", "--init"], env=environment, capture_output=True, timeout=300)
-    library = prefix / "drive_c/windows/system32/bcryptprimitives.dll"
-    if not library.exists():
-        compiler = ["x86_64-w64-mingw32-gcc", "-shared", "-x", "c", "-", "-o", str(library)]
-        subprocess.run([*compiler, "-ladvapi32"], input=RANDOM, text=True, check=True)
-    return found, environment
+    program: str
+    variables: dict[str, str]
 
 
 class Host:
-    """One of the overlay's hosts: a folder in which `ensemble` runs."""
+    """One of the overlay's hosts: a directory in which `ensemble` runs."""
 
-    def __init__(self, number: int, command: list[str], environment: dict[str, str]):
-        self.number, self.command = number, command
-        # Their consoles have the same address.
+    def __init__(self, number: int, directory: pathlib.Path, command: list[str], **variables: str):
+        self.number, self.directory, self.command = number, directory, command
+        # The consoles of both hosts have the same address.
         console = {"CONSOLE_PORT": f"1808{number}", "CONSOLE_TRACES_PORT": f"1431{number}"}
-        self.environment = {**environment, **HOSTS, **console}
-        self.folder = tempfile.TemporaryDirectory(prefix=f"ensemble-host-{number}-")
+        self.environment = {**os.environ, **variables, **HOSTS, **console}
         self.process = None
 
     def run(self, *arguments: str, code: int = 0) -> str:
         """Runs a command that must have this exit code, and returns its output."""
-        # In a file, because background processes of Windows keep pipes open.
-        with tempfile.TemporaryFile("w+") as screen:
+        # A file, because background processes of Windows keep pipes open.
+        with tempfile.TemporaryFile("w+") as log:
             result = subprocess.run(
                 [*self.command, *arguments],
-                cwd=self.folder.name,
+                cwd=self.directory,
                 env=self.environment,
                 stdin=subprocess.DEVNULL,
-                stdout=screen,
+                stdout=log,
                 stderr=subprocess.STDOUT,
                 timeout=120,
             )
-            screen.seek(0)
-            printed = screen.read()
-        expect(result.returncode == code, f"{arguments}: {result.returncode}: {printed[-1500:]}")
-        return printed
+            log.seek(0)
+            output = log.read()
+        assert result.returncode == code, f"{arguments}: {output[-1500:]}"
+        return output
 
     def start(self) -> None:
-        """Runs its processes until it is stopped."""
-        with (pathlib.Path(self.folder.name) / "screen").open("a") as screen:
+        """Starts `ensemble up` for the processes of this host."""
+        with (self.directory / "up.log").open("a") as log:
             self.process = subprocess.Popen(
                 [*self.command, "up", "overlay", "--host", str(self.number)],
-                cwd=self.folder.name,
+                cwd=self.directory,
                 env=self.environment,
                 stdin=subprocess.DEVNULL,
-                stdout=screen,
+                stdout=log,
                 stderr=subprocess.STDOUT,
             )
 
     @contextlib.contextmanager
     def running(self, system: str):
-        """Runs a system in the background until the end of the block."""
+        """Runs a system in the background during a `with` block."""
         try:
             self.run("up", system, "--detach")
             yield
@@ -108,142 +90,137 @@ class Host:
             self.run("down")
 
     def stop(self) -> None:
-        """Ends it if it runs."""
+        """Stops `ensemble up` if it runs."""
         if self.process and self.process.poll() is None:
             self.process.terminate()
             self.process.wait(30)
 
 
-def windows_host() -> Host:
+@pytest.fixture(scope="module")
+def wine() -> Wine:
+    """Prepares Wine. Skips the test if Wine is missing."""
+    program = next(filter(None, map(shutil.which, ["wine64", "wine", "/usr/lib/wine/wine64"])), "")
+    if not program:
+        pytest.skip("Wine is not installed; Debian has it in the package wine64")
+    prefix = (ROOT / "target/wine").resolve()
+    variables = {"WINEPREFIX": str(prefix), "WINEDEBUG": "-all"}
+    topology.run(program, "wineboot", "--init", check=False, **variables)
+    library = prefix / "drive_c/windows/system32/bcryptprimitives.dll"
+    if not library.exists():
+        compiler = ["x86_64-w64-mingw32-gcc", "-shared", "-x", "c", "-", "-o", str(library)]
+        topology.run(*compiler, "-ladvapi32", stdin=PROCESS_PRNG)
+    return Wine(program, variables)
+
+
+@pytest.fixture(scope="module")
+def windows_program(wine) -> pathlib.Path:
+    """Builds `ensemble` for Windows."""
+    build = ["cargo", "build", "--locked", "--package", "ensemble", "--target", WINDOWS]
+    topology.run(*build, timeout=BUILD_TIMEOUT)
+    return (ROOT / "target" / WINDOWS / "debug/ensemble.exe").resolve()
+
+
+@pytest.fixture
+def windows(wine, windows_program, tmp_path_factory):
     """Host 1, with the program for Windows."""
-    program, environment = wine()
-    cargo("build", "--locked", "--package", "ensemble", "--target", WINDOWS)
-    built = pathlib.Path("target", WINDOWS, "debug/ensemble.exe").resolve()
-    return Host(1, [program, str(built)], environment)
+    command = [wine.program, str(windows_program)]
+    host = Host(1, tmp_path_factory.mktemp("host"), command, **wine.variables)
+    yield host
+    host.stop()
 
 
-def with_wine(function):
-    """Skips a check where Wine is missing."""
-
-    def run() -> str:
-        if not wine():
-            return "skipped: Wine is not installed; Debian has it in the package wine64"
-        function()
-        return "with Wine"
-
-    return run
+@pytest.fixture
+def linux(tmp_path_factory):
+    """Host 2, with the program for Linux."""
+    host = Host(2, tmp_path_factory.mktemp("host"), [str(cli.build())])
+    yield host
+    host.stop()
 
 
-def ports_are_free(*ports: int) -> bool:
-    """Whether these ports of host 1 are free."""
-    for port in ports:
+def open_ports() -> list[int]:
+    """The ports of host 1 that accept connections."""
+    ports = []
+    for port in HOST_1_PORTS:
         with contextlib.suppress(OSError):
             socket.create_connection((HOSTS["HOST_1"], port), 1).close()
-            return False
-    return True
-
-
-@check("macOS: everything links", builds=True)
-def links_for_macos() -> None:
-    topology.command("scripts/release", "macos-arm64", "macos-x86_64", seconds=LONGEST_BUILD)
-
-
-@check("Windows: the storage of raft keeps its promises")
-@with_wine
-def storage_on_windows() -> None:
-    program, environment = wine()
-    runner = {"CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER": program}
-    tests = ["--test", "storage", "--test", "storage_children"]
-    cargo(
-        "test",
-        "--locked",
-        "--package",
-        "raft",
-        *tests,
-        "--target",
-        WINDOWS,
-        **environment,
-        **runner,
-    )
-
-
-@check("Windows: host 1 of the overlay works with a host 2 on Linux")
-@with_wine
-def overlay_on_two_systems() -> None:
-    windows = windows_host()
-    linux = Host(2, [str(cli.built())], dict(os.environ))
-
-    def complete(what: str) -> None:
-        forward = ["overlay", "forward", "--at", LEADER, "hello"]
-        until(f"the response is complete {what}", lambda: linux.run(*forward))
-
-    try:
-        windows.start()
-        linux.start()
-        complete("after the start")
-        windows.run("kill", "overlay-b")
-        complete("after a crash")
-        windows.run("stop", "overlay-d")
-        windows.run("start", "overlay-d")
-        complete("after a stop and a start")
-        windows.run("down")
-        expect(windows.process.wait(30) == 0, "`ensemble up` ends without an error")
-        expect(ports_are_free(50051, 50052, 50054), "`ensemble down` leaves no process")
-        windows.start()
-        complete("after a second start")
-        # Wine turns it into Ctrl-C.
-        windows.process.send_signal(signal.SIGINT)
-        expect(windows.process.wait(30) == 0, "Ctrl-C ends `ensemble up` without an error")
-        expect(ports_are_free(50051, 50052, 50054), "Ctrl-C leaves no process")
-        windows.start()
-        complete("after a third start")
-        windows.process.kill()
-        ended = "a killed `ensemble up` leaves no process"
-        until(ended, lambda: ports_are_free(50051, 50052, 50054))
-    finally:
-        windows.stop()
-        linux.stop()
-
-
-@check("Windows: every system starts and keeps its word, all but transfer under faults")
-@with_wine
-def systems_on_windows() -> None:
-    windows = windows_host()
-    for system in topology.SYSTEMS:
-        with windows.running(system):
-            windows.run("health")
-        # Wine 8 may never free the UDP port of a process that is killed while it sends or receives.
-        faults = ["--without-faults"] if system == "transfer" else []
-        windows.run("test", system, "--for", "5s", *faults)
+            ports.append(port)
+    return ports
 
 
 def processes_with(argument: str) -> set[str]:
     """The ids of the processes that have this argument."""
-    found = set()
+    pids = set()
     for path in pathlib.Path("/proc").glob("*/cmdline"):
         with contextlib.suppress(OSError):
             if argument.encode() in path.read_bytes().split(b"\0"):
-                found.add(path.parent.name)
-    return found
+                pids.add(path.parent.name)
+    return pids
 
 
-@check("Windows: a task ends with all processes that it has started")
-@with_wine
-def tasks_on_windows() -> None:
-    windows = windows_host()
+@pytest.mark.timeout(BUILD_TIMEOUT, func_only=True)
+def test_release_links_for_macos():
+    topology.run("scripts/release", "macos-arm64", "macos-x86_64", timeout=BUILD_TIMEOUT)
+
+
+@pytest.mark.timeout(BUILD_TIMEOUT, func_only=True)
+def test_raft_storage_tests_pass_on_windows(wine):
+    command = ["cargo", "test", "--locked", "--package", "raft", "--target", WINDOWS]
+    tests = ["--test", "storage", "--test", "storage_children"]
+    runner = {"CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER": wine.program}
+    topology.run(*command, *tests, timeout=BUILD_TIMEOUT, **wine.variables, **runner)
+
+
+def test_overlay_works_with_one_host_on_windows_and_one_on_linux(windows, linux):
+    def wait_until_complete(when: str) -> None:
+        forward = ["overlay", "forward", "--at", LEADER, "hello"]
+        wait_until(f"the response is complete {when}", lambda: linux.run(*forward))
+
+    windows.start()
+    linux.start()
+    wait_until_complete("after the start")
+    windows.run("kill", "overlay-b")
+    wait_until_complete("after a crash")
+    windows.run("stop", "overlay-d")
+    windows.run("start", "overlay-d")
+    wait_until_complete("after a stop and a start")
+    windows.run("down")
+    assert windows.process.wait(30) == 0
+    assert open_ports() == []
+    windows.start()
+    wait_until_complete("after a second start")
+    # Wine turns this signal into Ctrl-C.
+    windows.process.send_signal(signal.SIGINT)
+    assert windows.process.wait(30) == 0
+    assert open_ports() == []
+    windows.start()
+    wait_until_complete("after a third start")
+    windows.process.kill()
+    wait_until("a killed `ensemble up` leaves no process", lambda: not open_ports())
+
+
+@pytest.mark.parametrize("system", topology.SYSTEMS)
+def test_system_starts_and_passes_its_fault_test_on_windows(windows, system):
+    with windows.running(system):
+        windows.run("health")
+    # Wine 8 may never free the UDP port of a process that is killed while it sends or receives.
+    faults = ["--without-faults"] if system == "transfer" else []
+    windows.run("test", system, "--for", "5s", *faults)
+
+
+def test_task_ends_with_all_its_child_processes_on_windows(windows):
     # The count identifies the program, which is a child of the shell.
     count = str(10_000_000 + os.getpid())
     endless = f"ping -n {count} 127.0.0.1"
     with windows.running("tasks"):
         windows.run("tasks", "submit", "--on", "worker=worker-1", "--", endless)
-        first = until("the task runs", lambda: processes_with(count))
+        first = wait_until("the task runs", lambda: processes_with(count))
         windows.run("kill", "tasks-worker-1")
-        until("the task runs again", lambda: processes_with(count) - first)
-        expect(not first & processes_with(count), "the first attempt has outlived its worker")
+        wait_until("the task runs again", lambda: processes_with(count) - first)
+        assert not first & processes_with(count), "the first attempt has outlived its worker"
         windows.run("tasks", "cancel", "1")
-        until("the cancelled task ends", lambda: not processes_with(count))
+        wait_until("the cancelled task ends", lambda: not processes_with(count))
         windows.run("tasks", "run", "--time-limit", "2s", "--", endless, code=137)
-        until("the task ends at its time limit", lambda: not processes_with(count))
-        printed = windows.run("tasks", "run", "--", 'echo "task %TASK_ID%" & exit 7', code=7)
-        expect('"task 3"' in printed, f"the output is {printed!r}")
+        wait_until("the task ends at its time limit", lambda: not processes_with(count))
+        output = windows.run("tasks", "run", "--", 'echo "task %TASK_ID%" & exit 7', code=7)
+        assert '"task 3"' in output
         windows.run("tasks", "run", "--", "no-such-program", "x", code=127)

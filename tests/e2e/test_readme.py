@@ -1,4 +1,8 @@
-"""Runs every command of the READMEs."""
+"""Runs the commands of README.md, docs/*.md and the systems' READMEs, and checks their output.
+
+The word after `sh` is the tag of a block, which selects the test that runs it. A `text output`
+block directly after it must match what the commands print: see support/markdown.py.
+"""
 
 import contextlib
 import json
@@ -7,18 +11,19 @@ import pathlib
 import re
 import shutil
 import signal
-import stat
 import subprocess
 import sys
-import tempfile
 
-import cli
-import manifests
-import pods
-import topology
-from harness import LONGEST_CHECK, PATIENCE, CheckFailed, check, expect, removing, until
+import pytest
 
-ROOT = pathlib.Path.cwd()
+from support import cli, manifests, markdown, pods, topology
+from support.topology import ROOT
+from support.wait import TIMEOUT, wait_until
+
+SYSTEM_READMES = sorted(ROOT.glob("services/*/README.md"))
+DOCUMENTS = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md")), *SYSTEM_READMES]
+TEXT = "\n".join(path.read_text() for path in DOCUMENTS)
+BLOCKS = markdown.blocks(TEXT)
 # The files that the commands need.
 FILES = [
     "README.md",
@@ -27,235 +32,245 @@ FILES = [
     ".env",
     "scripts/start_macos.sh",
     "scripts/stop_all.sh",
-    *map(str, pathlib.Path().glob("services/*/*.json")),
+    *(path.relative_to(ROOT) for path in ROOT.glob("services/*/*.json")),
 ]
-# The first command of the README. It runs the only default member of the workspace.
+# The first block without a tag. It runs the only default member of the workspace. The other blocks
+# without a tag need the topology that it starts.
 RUN = "cargo run --release"
 # .ci/run runs this command.
 TEST = "cargo test --workspace"
-# The word after `sh` in a block of commands. Blocks without one need a running topology.
-TAGS = [
-    "",
-    "install",
-    "first",
-    "test",
-    "two-machines",
-    "two-machines-docker",
-    "docker",
-    "tls",
-    "collector",
-    "grpcurl",
-    "kubernetes",
-]
-# Blocks of a system's README. They start and stop the system themselves.
-SYSTEMS = sorted(path.parent.name for path in ROOT.glob("services/*/README.md"))
-# Two network namespaces that simulate machines, with the addresses in the README.
+# Blocks with these tags are not run as they are written, so their output cannot be checked.
+ADAPTED_TAGS = ["install", "test", "two-machines", "two-machines-docker", "collector", "kubernetes"]
+REQUIRED_TAGS = ["", "first", "docker", "tls", "grpcurl", *ADAPTED_TAGS]
+# The blocks of a system's README start and stop the system themselves.
+SYSTEM_TAGS = [path.parent.name for path in SYSTEM_READMES]
+SYSTEM_DOCKER_TAGS = [f"{system}-docker" for system in SYSTEM_TAGS]
+# Two network namespaces that simulate machines, with their documented addresses.
 MACHINES = {"ensemble-e2e-1": "10.0.0.1", "ensemble-e2e-2": "10.0.0.2"}
 
 
-def readme() -> str:
-    """The text of all READMEs."""
-    paths = [ROOT / "README.md", *(ROOT / f"services/{name}/README.md" for name in SYSTEMS)]
-    return "\n".join(path.read_text() for path in paths)
+def tagged(tag: str) -> list[markdown.Block]:
+    """The blocks with a tag."""
+    return [block for block in BLOCKS if block.tag == tag]
 
 
-def blocks() -> list[tuple[str, str]]:
-    """Tag and text of each block of commands."""
-    return re.findall(r"^```sh ?([\w-]*)\n(.*?)^```$", readme(), re.MULTILINE | re.DOTALL)
+def inline(pattern: str) -> str:
+    """The first inline code that matches a regular expression."""
+    match = re.search(f"`({pattern})`", TEXT)
+    assert match, f"no document contains `{pattern}`"
+    return match[1]
 
 
-def of(tag: str) -> list[str]:
-    """The texts of the blocks with a tag."""
-    return [text for found, text in blocks() if found == tag]
+def remote_forward() -> str:
+    """The command that sends a request to the first of two machines."""
+    return inline(r"ensemble overlay forward --at 10[^`]+")
 
 
-@contextlib.contextmanager
-def folder():
-    """A temporary folder for the commands, with `ensemble` and `grpcurl`."""
-    with tempfile.TemporaryDirectory(prefix="ensemble-readme-") as name:
-        path = pathlib.Path(name)
+class Terminal:
+    """Runs commands in a directory, with `ensemble` on the PATH."""
+
+    def __init__(self, directory: pathlib.Path, namespace: str | None = None):
+        self.directory = directory
+        self.prefix = ["ip", "netns", "exec", namespace] if namespace else []
+
+    def options(self) -> dict:
+        """The options of a subprocess."""
+        path = f"{self.directory}/bin:{cli.PROGRAM.parent}:{os.environ['PATH']}"
+        return {
+            "cwd": self.directory,
+            "env": {**os.environ, "PATH": path},
+            "stdin": subprocess.DEVNULL,
+            "stderr": subprocess.STDOUT,
+        }
+
+    def run(self, commands: str) -> str:
+        """Runs commands that must all succeed, and returns their output."""
+        # A short fault test is enough, because `cargo test` runs one for every system.
+        commands = re.sub(r"(?m)^(ensemble test \w+)$", r"\1 --for 3s", commands)
+        # After a crash, a busy machine needs more than the default timeout of five seconds.
+        commands = re.sub(r"\b(ensemble (multicast|raft)) ", rf"\1 --timeout {TIMEOUT} ", commands)
+        # The new leader has 300 ms to take over, which a busy machine may miss.
+        commands = re.sub(r"(?m)^(ensemble raft .*transfer)$", r"\1 || \1 || \1", commands)
+        bash = [*self.prefix, "bash", "-euc", f"shopt -s expand_aliases\n{commands}"]
+        result = subprocess.run(bash, stdout=subprocess.PIPE, text=True, **self.options())
+        code, output = result.returncode, result.stdout
+        assert code == 0, f"{commands}\nprinted:\n{output[-1500:]}"
+        return output
+
+    def run_block(self, block: markdown.Block) -> None:
+        """Runs a block, and compares its output with the documented one."""
+        output = self.run(block.commands)
+        if block.output is not None:
+            matches = markdown.output_matches(block.output, output)
+            assert matches, f"{block.commands}\ndocumented:\n{block.output}\nprinted:\n{output}"
+
+    @contextlib.contextmanager
+    def foreground(self, command: str):
+        """Runs a command during a `with` block. It must exit with 0 after Ctrl-C."""
+        bash = [*self.prefix, "bash", "-c", f"exec env {command}"]
+        log = self.directory / "foreground.log"
+        with log.open("w") as file:
+            process = subprocess.Popen(bash, stdout=file, **self.options())
+        try:
+            yield process
+        finally:
+            process.send_signal(signal.SIGINT)
+            code = process.wait(TIMEOUT)
+            print(f"{command} printed:\n{log.read_text()[-1500:]}")
+        assert code == 0
+
+
+@pytest.fixture
+def new_terminal(request, docker, tmp_path_factory):
+    """A function that opens a terminal in a temporary directory with the files that the commands
+    need, and `grpcurl`. Processes that still run there are stopped after the test."""
+    cli.build()
+
+    def create(namespace: str | None = None) -> Terminal:
+        path = tmp_path_factory.mktemp("readme")
         for file in FILES:
             (path / file).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / file, path / file)
         (path / "target").mkdir()
-        (path / "target/release").symlink_to(ROOT / cli.PROGRAM.parent)
-        tools = path / "bin"
-        tools.mkdir()
-        (tools / "ensemble").symlink_to(ROOT / cli.PROGRAM)
-        grpcurl = tools / "grpcurl"
-        program = ROOT / "scripts/e2e.d/grpcurl.py"
-        grpcurl.write_text(f'#!/bin/sh\nexec {sys.executable} {program} "$@"\n')
-        grpcurl.chmod(grpcurl.stat().st_mode | stat.S_IXUSR)
-        yield path
+        (path / "target/release").symlink_to(cli.PROGRAM.parent)
+        (path / "bin").mkdir()
+        python = f"PYTHONPATH='{ROOT}/tests/e2e' exec '{sys.executable}' -B"
+        (path / "bin/grpcurl").write_text(f'#!/bin/sh\n{python} -m support.grpcurl "$@"\n')
+        (path / "bin/grpcurl").chmod(0o755)
+        terminal = Terminal(path, namespace)
+        request.addfinalizer(lambda: terminal.run("ensemble down"))
+        return terminal
+
+    return create
 
 
-def environment(path: pathlib.Path) -> dict[str, str]:
-    """The environment of a command in the temporary folder."""
-    built = ROOT / cli.PROGRAM.parent
-    return {**os.environ, "PATH": f"{path}/bin:{built}:{os.environ['PATH']}"}
-
-
-def shell(path: pathlib.Path, text: str, *before: str) -> str:
-    """Runs a block of commands, and fails if one of them fails."""
-    # A shorter proof is the same command, and tests/binary/prove.rs checks every system.
-    text = re.sub(r"^(ensemble test \w+)$", r"\1 --for 3s", text, flags=re.MULTILINE)
-    # So is a longer deadline: after a crash, a busy machine needs more than the usual five seconds.
-    text = re.sub(r"\bensemble (multicast|raft) ", rf"ensemble \1 --timeout {PATIENCE} ", text)
-    # Another node has 300 ms to take over, which a busy machine may miss.
-    text = re.sub(r"^(ensemble raft .*transfer)$", r"\1 || \1 || \1", text, flags=re.MULTILINE)
-    result = subprocess.run(
-        [*before, "bash", "-euc", "shopt -s expand_aliases\n" + text],
-        cwd=path,
-        env=environment(path),
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=LONGEST_CHECK,
-    )
-    expect(result.returncode == 0, f"{text}exit code {result.returncode}: {result.stdout[-1500:]}")
-    return result.stdout
-
-
-@contextlib.contextmanager
-def running(path: pathlib.Path, command: str, *before: str):
-    """Runs a command until the end of the block, interrupts it, and checks its exit code. Adds its
-    output to every error."""
-    with tempfile.TemporaryFile("w+") as screen:
-        process = subprocess.Popen(
-            [*before, "bash", "-c", f"exec env {command}"],
-            cwd=path,
-            env=environment(path),
-            stdin=subprocess.DEVNULL,
-            stdout=screen,
-            stderr=subprocess.STDOUT,
-        )
-
-        def printed() -> str:
-            screen.seek(0)
-            return f"{command} printed: {screen.read()[-1500:]}"
-
-        try:
-            yield process
-        except Exception as error:
-            raise CheckFailed(f"{error}\n{printed()}") from error
-        finally:
-            if process.poll() is None:
-                process.send_signal(signal.SIGINT)
-            code = process.wait(PATIENCE)
-        expect(code == 0, f"exit code {code}; {printed()}")
-
-
-@check("readme: all blocks of commands are tested")
-def knows_all() -> str:
-    unknown = {tag for tag, _ in blocks()} - {*TAGS, *SYSTEMS, *(f"{it}-docker" for it in SYSTEMS)}
-    expect(not unknown, f"unknown tags: {', '.join(unknown)}")
-    missing = [tag for tag in TAGS if not of(tag)]
-    expect(not missing, f"missing tags: {', '.join(missing)}")
-    return f"{len(blocks())} blocks"
-
-
-@check("readme: the commands work on one machine", phase="end")
-def on_one_machine() -> str:
-    plain = of("")
-    expect(plain[0].strip() == RUN, f"the first command must be {RUN}")
-    expect(of("test")[0].strip() == TEST, f"the test command must be {TEST}")
-    metadata = ["cargo", "metadata", "--no-deps", "--format-version", "1"]
-    [member] = json.loads(topology.command(*metadata))["workspace_default_members"]
-    expect("/services/ensemble#" in member, f"{RUN} runs {member}")
-    cli.built()
-    with folder() as path:
-        with running(path, "ensemble") as process:
-            serves = "ensemble ps && ensemble health && ensemble overlay forward hello"
-            until(
-                "all services are healthy and linked",
-                lambda: process.poll() is not None or shell(path, serves),
-            )
-            expect(process.poll() is None, f"{RUN} exited with {process.poll()}")
-            # The last block stops everything.
-            for text in [*plain[1:-1], *of("grpcurl"), plain[-1]]:
-                shell(path, text)
-            process.wait(PATIENCE)
-        tags = ["first", "tls", *SYSTEMS]
-        for text in [text for tag in tags for text in of(tag)]:
-            shell(path, text)
-    return f"{len(plain) + sum(len(of(tag)) for tag in tags)} blocks"
-
-
-@check("readme: the commands work on two machines", phase="end")
-def on_two_machines() -> None:
-    first, second = of("two-machines")
+@pytest.fixture
+def machines(request) -> list[str]:
+    """Two network namespaces with a link between them."""
     names = list(MACHINES)
     for name in names:
         # An earlier run may have left it.
-        topology.command("ip", "netns", "delete", name, fails=True)
-    with contextlib.ExitStack() as stack:
-        for name in names:
-            topology.command("ip", "netns", "add", name)
-            stack.callback(topology.command, "ip", "netns", "delete", name)
-        link = ["link", "add", "cable", "netns", names[0], "type", "veth"]
-        topology.command("ip", *link, "peer", "name", "cable", "netns", names[1])
-        for name, address in MACHINES.items():
-            topology.command("ip", "-n", name, "address", "add", f"{address}/24", "dev", "cable")
-            topology.command("ip", "-n", name, "link", "set", "lo", "up")
-            topology.command("ip", "-n", name, "link", "set", "cable", "up")
-        inside = [["ip", "netns", "exec", name] for name in names]
-        paths = [stack.enter_context(folder()) for _ in names]
-        commands = [text.strip() for text in (first, second)]
-        stack.enter_context(running(paths[0], commands[0], *inside[0]))
-        # The script of the second machine stands for its command.
-        script = commands[1].replace("ensemble up --host 2", "scripts/start_macos.sh")
-        stack.callback(shell, paths[1], "scripts/stop_all.sh\n", *inside[1])
-        shell(paths[1], f"{script}\n", *inside[1])
-        forward = re.search(r"`(ensemble overlay forward --at 10[^`]+)`", readme())[1]
-        for path, before in zip(paths, inside, strict=True):
-            until(
-                "the response is complete",
-                lambda p=path, b=before: shell(p, forward + "\n", *b),
-            )
+        topology.run("ip", "netns", "delete", name, check=False)
+        topology.run("ip", "netns", "add", name)
+        request.addfinalizer(lambda it=name: topology.run("ip", "netns", "delete", it))
+    link = ["link", "add", "cable", "netns", names[0], "type", "veth"]
+    topology.run("ip", *link, "peer", "name", "cable", "netns", names[1])
+    for name, address in MACHINES.items():
+        topology.run("ip", "-n", name, "address", "add", f"{address}/24", "dev", "cable")
+        topology.run("ip", "-n", name, "link", "set", "lo", "up")
+        topology.run("ip", "-n", name, "link", "set", "cable", "up")
+    return names
 
 
-@check("readme: the commands work with Docker on two machines", phase="end")
-def with_docker_on_two_machines() -> None:
-    """Each machine is the network of a container, which is removed like a pod."""
-    machines = [f"{topology.PROJECT}-machine-{number}" for number in (1, 2)]
+def test_every_block_has_a_tag_that_a_test_runs():
+    tags = {block.tag for block in BLOCKS}
+    assert tags - {*SYSTEM_TAGS, *SYSTEM_DOCKER_TAGS} == set(REQUIRED_TAGS)
 
-    def moved(text: str) -> str:
+
+def test_every_output_follows_a_block_that_runs_as_written():
+    with_output = [block for block in BLOCKS if block.output is not None]
+    assert len(with_output) == TEXT.count(markdown.OUTPUT_FENCE)
+    for block in with_output:
+        assert block.tag not in ADAPTED_TAGS, block.commands
+        assert block.commands.strip() != RUN
+
+
+def test_cargo_commands_run_the_command_line_and_the_tests_of_ci():
+    assert tagged("")[0].commands.strip() == RUN
+    assert tagged("test")[0].commands.strip() == TEST
+    metadata = json.loads(topology.run("cargo", "metadata", "--no-deps", "--format-version", "1"))
+    [member] = metadata["workspace_default_members"]
+    assert "/services/ensemble#" in member
+
+
+def test_commands_succeed_against_the_default_topology(new_terminal):
+    terminal = new_terminal()
+    with terminal.foreground("ensemble") as process:
+        probe = "ensemble ps && ensemble health && ensemble overlay forward hello"
+        wait_until(
+            "all services are healthy and connected",
+            lambda: process.poll() is not None or terminal.run(probe),
+        )
+        assert process.poll() is None, f"{RUN} has exited"
+        blocks = [*tagged("")[1:], *tagged("grpcurl")]
+        # The block that stops everything runs last.
+        for block in sorted(blocks, key=lambda block: "ensemble down" in block.commands):
+            terminal.run_block(block)
+        process.wait(TIMEOUT)
+
+
+@pytest.mark.parametrize("tag", ["first", "tls", *filter(tagged, SYSTEM_TAGS)])
+def test_example_succeeds_on_one_machine(new_terminal, tag):
+    """A block may leave processes running for the next block with the same tag."""
+    terminal = new_terminal()
+    for block in tagged(tag):
+        terminal.run_block(block)
+
+
+def test_commands_succeed_on_two_machines(machines, new_terminal):
+    first, second = (block.commands.strip() for block in tagged("two-machines"))
+    terminals = [new_terminal(name) for name in machines]
+    with terminals[0].foreground(first):
+        # The second machine uses the script that stands for its command.
+        terminals[1].run(second.replace("ensemble up --host 2", "scripts/start_macos.sh"))
+        forward = remote_forward()
+        for terminal in terminals:
+            wait_until("the response is complete", lambda it=terminal: it.run(forward))
+        terminals[1].run("scripts/stop_all.sh")
+
+
+def test_docker_commands_succeed_on_two_machines(containers):
+    """Each machine is the network namespace of a container."""
+    names = [f"{topology.PROJECT}-machine-{number}" for number in (1, 2)]
+
+    def readdress(text: str) -> str:
         return text.replace("10.0.0.", f"{pods.SUBNET}.")
 
-    subnet = ["--subnet", moved("10.0.0.0/24"), "--gateway", moved("10.0.0.254")]
-    with removing(topology.remove):
-        topology.command("docker", "network", "create", *subnet, pods.NETWORK)
-        for machine, address in zip(machines, MACHINES.values(), strict=True):
-            place = ["--network", pods.NETWORK, "--ip", moved(address)]
-            run = ["docker", "run", "--detach", "--label", topology.EXTRA]
-            topology.command(*run, "--name", machine, *place, "ensemble/host")
-        for machine, text in zip(machines, of("two-machines-docker"), strict=True):
-            text = moved(text).replace("up --build", "up --build --detach --wait")
-            shell(ROOT, f"export MACHINE=container:{machine}\n{text}")
-        forward = re.search(r"`(ensemble overlay forward --at 10[^`]+)`", readme())[1]
-        until("the response is complete", lambda: shell(ROOT, moved(forward) + "\n"))
+    subnet = ["--subnet", readdress("10.0.0.0/24"), "--gateway", readdress("10.0.0.254")]
+    topology.run("docker", "network", "create", *subnet, pods.NETWORK)
+    for name, address in zip(names, MACHINES.values(), strict=True):
+        network = ["--network", pods.NETWORK, "--ip", readdress(address)]
+        run = ["docker", "run", "--detach", "--label", topology.EXTRA_LABEL]
+        topology.run(*run, "--name", name, *network, "ensemble/host")
+    terminal = Terminal(ROOT)
+    for name, block in zip(names, tagged("two-machines-docker"), strict=True):
+        commands = readdress(block.commands).replace("up --build", "up --build --detach --wait")
+        terminal.run(f"export MACHINE=container:{name}\n{commands}")
+    forward = readdress(remote_forward())
+    wait_until("the response is complete", lambda: terminal.run(forward))
 
 
-@check("readme: the commands work with Docker", phase="end")
-def with_docker() -> None:
-    with removing(topology.remove):
-        for text in [*of("docker"), *(text for it in SYSTEMS for text in of(f"{it}-docker"))]:
-            shell(ROOT, text)
-        moved = re.search(r"`(OVERLAY_SUBNET=[^`]+ docker compose) up --build`", readme())[1]
-        shell(ROOT, f"{moved} up --build --detach --wait\n{moved} down\n")
-    with folder() as path:
-        [override] = re.findall(r"^```yaml override\n(.*?)^```$", readme(), re.M | re.DOTALL)
-        (path / "compose.override.yaml").write_text(override)
-        config = json.loads(shell(path, "docker compose --profile raft config --format json\n"))
-        nodes = [it for name, it in config["services"].items() if name.startswith("raft-")]
-        expect(all("RAFT_HEARTBEAT_MS" in it["environment"] for it in nodes), f"{nodes}")
-    # The public images may be unreachable, so the configuration is only validated.
-    for text in of("collector"):
-        shell(ROOT, text.replace("up --build", "config --quiet"))
-    # There is no cluster, so only the existence of the overlays is checked.
-    for text in of("kubernetes"):
-        found = [pathlib.Path(each) for each in re.findall(r"apply -k (\S+)", text)]
-        expect(found, f"no `apply -k` in {text}")
-        for overlay in found:
-            expect(overlay in manifests.overlays(), f"there is no overlay {overlay}")
+@pytest.mark.parametrize("tag", ["docker", *filter(tagged, SYSTEM_DOCKER_TAGS)])
+def test_example_succeeds_with_docker(containers, tag):
+    for block in tagged(tag):
+        Terminal(ROOT).run_block(block)
+
+
+def test_containers_start_in_another_subnet(containers):
+    command = inline(r"OVERLAY_SUBNET=[^`]+ docker compose up --build")
+    compose = command.removesuffix(" up --build")
+    Terminal(ROOT).run(f"{compose} up --build --detach --wait\n{compose} down")
+
+
+def test_compose_override_sets_a_variable_on_every_node(new_terminal):
+    terminal = new_terminal()
+    [override] = re.findall(r"(?ms)^```yaml override\n(.*?)^```$", TEXT)
+    (terminal.directory / "compose.override.yaml").write_text(override)
+    config = json.loads(terminal.run("docker compose --profile raft config --format json"))
+    for name, service in config["services"].items():
+        if name.startswith("raft-"):
+            assert "RAFT_HEARTBEAT_MS" in service["environment"], name
+
+
+def test_collector_command_has_a_valid_configuration():
+    """The public images may be unreachable, so no container is started."""
+    for block in tagged("collector"):
+        Terminal(ROOT).run(block.commands.replace("up --build", "config --quiet"))
+
+
+def test_kubernetes_commands_apply_existing_overlays():
+    """There is no cluster, so no command is run."""
+    for block in tagged("kubernetes"):
+        applied = {pathlib.Path(path) for path in re.findall(r"apply -k (\S+)", block.commands)}
+        assert applied, block.commands
+        assert applied <= set(manifests.overlays())

@@ -1,69 +1,64 @@
-"""Checks that the pods of the hash ring scale and crash without losing keys."""
+"""Tests that the pods of the hash ring scale and crash without losing keys."""
 
 import pathlib
 
-import pods
-import ring
-import rpc
-from harness import check
+import pytest
+
+from support import ring, rpc
+from support.pods import Pods
 
 OVERLAY = pathlib.Path("k8s/overlays/chord")
-# The number of nodes with a copy of a key. All but one may fail at once.
-COPIES = 3
+# The number of nodes that store a key. All but one of them may fail at once.
+REPLICATION_FACTOR = 3
+
+pytestmark = pytest.mark.kubernetes
 
 
-@check("kubernetes: chord pods scale and crash under load without lost keys")
-def live() -> str:
-    return pods.alive(OVERLAY, lives)
-
-
-def started(group: pods.Pods, ordinal: int) -> int:
+def start(pods: Pods, ordinal: int) -> int:
     """Starts a pod, waits until it is ready, and returns its port."""
-    group.start(ordinal, 10 + ordinal)
-    return group.ready(ordinal)
+    pods.start(ordinal, 10 + ordinal)
+    return pods.wait_until_ready(ordinal)
 
 
-def neighbours(at: dict[str, int], known: rpc.Schema) -> list[str]:
+def neighbours(ports: dict[str, int], schema: rpc.Schema) -> list[str]:
     """Adjacent nodes, as many as may fail at once."""
 
-    def place(name: str) -> int:
-        return rpc.call(known, at[name], f"{ring.NODE}/GetState").node.id
+    def position(name: str) -> int:
+        return rpc.call(schema, ports[name], f"{ring.NODE}/GetState").node.id
 
-    return sorted(at, key=place)[1:COPIES]
+    return sorted(ports, key=position)[1:REPLICATION_FACTOR]
 
 
-def lives(group: pods.Pods) -> str:
-    """Starts three pods, scales up, crashes neighbours, and scales down to two."""
-    replicas, few, least = group.set["spec"]["replicas"], 3, 2
-    at = {group.name(ordinal): started(group, ordinal) for ordinal in range(few)}
-    known = rpc.schema(at[group.name(0)])
-    load = ring.Load(at, known)
-    with load:
-        for ordinal in range(few, replicas):
-            port = started(group, ordinal)
-            load.at = {**load.at, group.name(ordinal): port}
-        everybody = dict(load.at)
-        grown = ring.mended(list(everybody.values()))
-        load.goes_on()
-        # The keys that these nodes share have one more copy.
-        dying = neighbours(everybody, known)
-        ordinals = [int(name.rpartition("-")[2]) for name in dying]
-        load.at = {name: port for name, port in everybody.items() if name not in dying}
-        group.crash(*ordinals)
-        load.goes_on()
+def test_chord_pods_scale_and_crash_under_load_without_losing_keys(deploy):
+    pods = deploy(OVERLAY)
+    initial, replicas, final = 3, pods.workload["spec"]["replicas"], 2
+    ports = {pods.name(ordinal): start(pods, ordinal) for ordinal in range(initial)}
+    schema = rpc.schema(ports[pods.name(0)])
+    with ring.Load(dict(ports), schema) as load:
+        load.wait_for_writes()
+        # Scale up.
+        for ordinal in range(initial, replicas):
+            ports[pods.name(ordinal)] = start(pods, ordinal)
+            load.ports = dict(ports)
+        ring.wait_until_stable(ports.values())
+        load.wait_for_writes()
+        # Crash neighbours. The keys that they share have one more replica.
+        victims = neighbours(ports, schema)
+        ordinals = [int(name.rpartition("-")[2]) for name in victims]
+        load.ports = {name: port for name, port in ports.items() if name not in victims}
+        pods.crash(*ordinals)
+        load.wait_for_writes()
         for ordinal in ordinals:
-            group.revive(ordinal)
+            pods.restart(ordinal)
         for ordinal in ordinals:
-            everybody[group.name(ordinal)] = group.ready(ordinal)
-        mended = ring.mended(list(everybody.values()))
-        load.at = dict(everybody)
-        for ordinal in reversed(range(least, replicas)):
-            everybody.pop(group.name(ordinal))
-            load.at = dict(everybody)
-            group.stop(ordinal)
-        ring.mended(list(everybody.values()))
-        load.goes_on()
-    return (
-        f"{few} pods, {replicas} whole after {grown}, {' and '.join(dying)} crash, whole after "
-        f"{mended}; {least} are left; {load.judge()}"
-    )
+            ports[pods.name(ordinal)] = pods.wait_until_ready(ordinal)
+        ring.wait_until_stable(ports.values())
+        # Scale down.
+        for ordinal in reversed(range(final, replicas)):
+            ports.pop(pods.name(ordinal))
+            load.ports = dict(ports)
+            pods.stop(ordinal)
+        ring.wait_until_stable(ports.values())
+        load.wait_for_writes()
+    print(f"{len(load.saved)} writes acknowledged, {len(load.errors)} failed")
+    assert load.lost_keys() == set()

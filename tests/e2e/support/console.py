@@ -3,108 +3,83 @@
 import http.client
 import json
 import re
-from collections.abc import Callable
 
-import topology
-from harness import CheckFailed, until
+from support import topology
+from support.wait import wait_until
 
 SERVICE = "console"
 # The timeout of a request, in seconds.
 TIMEOUT = 60
 
 
-def token_in(lines: str) -> str:
+def token_in(log: str) -> str:
     """The token of the last start, from the log of a console."""
-    found = re.findall(r"#token=([0-9a-f]{32})\b", lines)
-    if not found:
-        raise CheckFailed("the log contains no token")
-    return found[-1]
+    tokens = re.findall(r"#token=([0-9a-f]{32})\b", log)
+    assert tokens, "the log contains no token"
+    return tokens[-1]
 
 
-class Page:
+class Session:
     """A session with a console."""
 
     def __init__(self, port: int):
         self.port = port
         self.cookie = ""
 
-    def ask(self, path: str, body: dict | None = None, **headers: str) -> tuple[int, str]:
+    def request(self, path: str, body: dict | None = None) -> tuple[int, str]:
         """Sends a GET request, or a POST request if there is a body. Returns status and text."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
-        if self.cookie:
-            headers["cookie"] = self.cookie
+        headers = {"cookie": self.cookie} if self.cookie else {}
         try:
             if body is None:
                 connection.request("GET", path, headers=headers)
             else:
                 headers["content-type"] = "application/json"
                 connection.request("POST", path, json.dumps(body), headers)
-            answer = connection.getresponse()
-            if cookie := answer.getheader("set-cookie"):
+            response = connection.getresponse()
+            if cookie := response.getheader("set-cookie"):
                 self.cookie = cookie.partition(";")[0]
-            return answer.status, answer.read().decode()
+            return response.status, response.read().decode()
         finally:
             connection.close()
 
-    def get(self, path: str) -> dict:
-        """Sends a GET request that must succeed."""
-        status, answer = self.ask(path)
-        if status != http.client.OK:
-            raise CheckFailed(f"{path}: {status} {answer[:300]}")
-        return json.loads(answer)
-
-    def post(self, path: str, body: dict) -> dict:
-        """Sends a POST request that must succeed."""
-        status, answer = self.ask(path, body)
-        if status != http.client.OK:
-            raise CheckFailed(f"{path}: {status} {answer[:300]}")
-        return json.loads(answer)
+    def call(self, path: str, body: dict | None = None) -> dict:
+        """Sends a request that must succeed, and returns its JSON response."""
+        status, text = self.request(path, body)
+        assert status == http.client.OK, f"{path}: {text[:300]}"
+        return json.loads(text)
 
     def run(self, line: str) -> tuple[dict, str]:
-        """Runs a command such as `raft get key`. Returns its answer and the id of its trace."""
+        """Runs a command such as `raft get key`. Returns its response and the id of its trace."""
         system, *words = line.split()
-        status, output = self.ask("/run", {"system": system, "words": words})
-        lines = [json.loads(line) for line in output.splitlines()]
-        answers = [line["answer"] for line in lines if "answer" in line]
-        if status != http.client.OK or not answers:
-            raise CheckFailed(f"{line}: {status} {output[:300]}")
-        return answers[-1], lines[-1]["done"]["trace_id"]
+        status, output = self.request("/run", {"system": system, "words": words})
+        assert status == http.client.OK, f"{line}: {output[:300]}"
+        events = [json.loads(each) for each in output.splitlines()]
+        responses = [event["answer"] for event in events if "answer" in event]
+        assert responses, f"{line}: {output[:300]}"
+        return responses[-1], events[-1]["done"]["trace_id"]
 
     def nodes(self) -> dict[str, dict]:
         """All nodes by key, from the first event of the stream."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
         try:
             connection.request("GET", "/events", headers={"cookie": self.cookie})
-            stream = connection.getresponse()
-            for line in stream:
+            for line in connection.getresponse():
                 if line.startswith(b"data: "):
-                    found = json.loads(line.removeprefix(b"data: "))["nodes"]
-                    return {node["key"]: node for node in found}
+                    nodes = json.loads(line.removeprefix(b"data: "))["nodes"]
+                    return {node["key"]: node for node in nodes}
         finally:
             connection.close()
-        raise CheckFailed("the stream ended before the first event")
-
-    def sees(self, what: str, wanted: Callable[[dict], object]):
-        """Waits until the nodes meet a condition."""
-
-        def seen():
-            nodes = self.nodes()
-            found = wanted(nodes)
-            if not found:
-                states = {key: node["health"] for key, node in nodes.items()}
-                raise RuntimeError(f"the nodes are {states}")
-            return found
-
-        return until(what, seen)
+        raise EOFError("the stream ended before the first event")
 
 
-def opened() -> Page:
+def log_in() -> Session:
     """A session with the console in its container, with the token from its log."""
-    port = int(topology.description()["services"][SERVICE]["ports"][0]["published"])
+    port = int(topology.config()["services"][SERVICE]["ports"][0]["published"])
 
-    def logged_in() -> Page:
-        page = Page(port)
-        page.post("/login", {"token": token_in("\n".join(topology.logs(SERVICE)))})
-        return page
+    def attempt() -> Session:
+        session = Session(port)
+        session.call("/login", {"token": token_in("\n".join(topology.logs(SERVICE)))})
+        return session
 
-    return until("the console accepts the token from its log", logged_in)
+    return wait_until("the console accepts the token from its log", attempt)

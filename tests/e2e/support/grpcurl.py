@@ -6,8 +6,9 @@ grpcurl -plaintext [-d JSON] ADDRESS package.Service/Method
 
 import sys
 
-import rpc
 from google.protobuf import json_format
+
+from support import rpc
 
 
 def main(arguments: list[str]) -> None:
@@ -15,9 +16,9 @@ def main(arguments: list[str]) -> None:
     arguments.remove("-plaintext")
     data = "{}"
     if "-d" in arguments:
-        at = arguments.index("-d")
-        data = arguments[at + 1]
-        del arguments[at : at + 2]
+        index = arguments.index("-d")
+        data = arguments[index + 1]
+        del arguments[index : index + 2]
     address, path = arguments
     port = int(address.rpartition(":")[2])
     if path == "list":
@@ -30,4 +31,5 @@ def main(arguments: list[str]) -> None:
     print(json_format.MessageToJson(stub(message, timeout=rpc.TIMEOUT)))
 
 
-main(sys.argv[1:])
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,7 +1,7 @@
 """Validates the Kubernetes manifests against the schemas of the API and additional rules.
 
 The API server accepts a StatefulSet with an invalid pod template, and reports errors only when it
-creates the pods. The rules find such errors before.
+creates the pods. The rules find such errors earlier.
 """
 
 import functools
@@ -12,9 +12,10 @@ import sys
 import tempfile
 
 import kubernetes_validate
-import topology
 import yaml
 from kubernetes_validate import SchemaNotFoundError, ValidationError
+
+from support import topology
 
 # The oldest supported version of Kubernetes.
 OLDEST = (1, 29)
@@ -29,26 +30,27 @@ HARDENED = {
 
 
 def overlays() -> list[pathlib.Path]:
-    """All overlays."""
-    return sorted(path.parent for path in pathlib.Path("k8s/overlays").glob("*/kustomization.yaml"))
+    """All overlays, relative to the repository."""
+    files = topology.ROOT.glob("k8s/overlays/*/kustomization.yaml")
+    return sorted(file.parent.relative_to(topology.ROOT) for file in files)
 
 
 def render(overlay: pathlib.Path, *components: str) -> list[dict]:
     """The resources of an overlay with these components, as `kubectl apply -k` sends them."""
-    return [each for each in yaml.safe_load_all(rendered(overlay, *components)) if each]
+    return [each for each in yaml.safe_load_all(kustomize(overlay, *components)) if each]
 
 
 @functools.cache
-def rendered(overlay: pathlib.Path, *components: str) -> str:
+def kustomize(overlay: pathlib.Path, *components: str) -> str:
     """The YAML of an overlay with these components."""
-    with tempfile.TemporaryDirectory() as folder:
-        here = os.path.relpath(pathlib.Path.cwd(), os.path.realpath(folder))
+    with tempfile.TemporaryDirectory() as directory:
+        root = os.path.relpath(topology.ROOT, os.path.realpath(directory))
         kustomization = {
-            "resources": [f"{here}/{overlay}"],
-            "components": [f"{here}/k8s/components/{each}" for each in components],
+            "resources": [f"{root}/{overlay}"],
+            "components": [f"{root}/k8s/components/{each}" for each in components],
         }
-        pathlib.Path(folder, "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
-        return topology.command(f"{sys.prefix}/bin/kubectl", "kustomize", folder)
+        pathlib.Path(directory, "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
+        return topology.run(f"{sys.prefix}/bin/kubectl", "kustomize", directory)
 
 
 @functools.cache
@@ -61,19 +63,23 @@ def versions() -> list[str]:
 @functools.cache
 def images() -> set[str]:
     """The images that compose.yaml builds."""
-    return {each["image"] for each in topology.description(*topology.OURS)["services"].values()}
+    return {each["image"] for each in topology.config(*topology.ALL_PROFILES)["services"].values()}
 
 
-def problems(resources: list[dict], wanted: list[str]) -> list[str]:
+def problems(resources: list[dict], releases: list[str]) -> list[str]:
     """All problems, with the schemas of these versions of Kubernetes."""
-    return [*by_schema(resources, wanted), *by_names(resources), *by_rules(resources)]
+    return [
+        *schema_problems(resources, releases),
+        *reference_problems(resources),
+        *rule_problems(resources),
+    ]
 
 
-def by_schema(resources: list[dict], wanted: list[str]) -> list[str]:
+def schema_problems(resources: list[dict], releases: list[str]) -> list[str]:
     """Violations of the schemas of these versions."""
     found = []
     for each in resources:
-        for version in wanted:
+        for version in releases:
             try:
                 kubernetes_validate.validate(each, version, strict=True)
             except (ValidationError, SchemaNotFoundError) as error:
@@ -124,18 +130,18 @@ def ports(workload: dict) -> dict[str | int, int]:
     return found
 
 
-def by_names(resources: list[dict]) -> list[str]:
+def reference_problems(resources: list[dict]) -> list[str]:
     """References to missing pods, ports and Services, and fixed namespaces."""
     found = []
     for each in resources:
         if each["kind"] == "Namespace" or "namespace" in each["metadata"]:
             found.append(f"{name_of(each)}: must not set a namespace")
-        wanted = {"app.kubernetes.io/part-of"} - each["metadata"].get("labels", {}).keys()
-        found += [f"{name_of(each)}: has no label {label}" for label in wanted]
+        missing = {"app.kubernetes.io/part-of"} - each["metadata"].get("labels", {}).keys()
+        found += [f"{name_of(each)}: has no label {label}" for label in missing]
     for each in of_kind(resources, "Service"):
-        found += [f"{name_of(each)}: {it}" for it in of_service(resources, each)]
+        found += [f"{name_of(each)}: {it}" for it in service_problems(resources, each)]
     for each in workloads(resources):
-        found += [f"{name_of(each)}: {it}" for it in of_workload(resources, each)]
+        found += [f"{name_of(each)}: {it}" for it in workload_problems(resources, each)]
     for each in of_kind(resources, "PodDisruptionBudget", "NetworkPolicy"):
         spec = each["spec"]
         selector = spec.get("selector") or spec.get("podSelector") or {}
@@ -149,7 +155,7 @@ def by_names(resources: list[dict]) -> list[str]:
     return found
 
 
-def of_service(resources: list[dict], service: dict) -> list[str]:
+def service_problems(resources: list[dict], service: dict) -> list[str]:
     """Problems of the selector and the ports of a Service."""
     chosen = selected(resources, service["spec"].get("selector", {}))
     found = [] if chosen else ["selects no pod"]
@@ -161,7 +167,7 @@ def of_service(resources: list[dict], service: dict) -> list[str]:
     return found
 
 
-def of_workload(resources: list[dict], workload: dict) -> list[str]:
+def workload_problems(resources: list[dict], workload: dict) -> list[str]:
     """Problems of a workload's selector, Services and ports."""
     spec, found = workload["spec"], []
     if not spec["selector"]["matchLabels"].items() <= labels(workload).items():
@@ -172,10 +178,10 @@ def of_workload(resources: list[dict], workload: dict) -> list[str]:
         if workload in selected(resources, each["spec"].get("selector", {}))
     ]
     if workload["kind"] == "StatefulSet":
-        head = [each for each in own if each["metadata"]["name"] == spec["serviceName"]]
-        if not any(each["spec"].get("clusterIP") == "None" for each in head):
+        governing = [each for each in own if each["metadata"]["name"] == spec["serviceName"]]
+        if not any(each["spec"].get("clusterIP") == "None" for each in governing):
             found.append(f"{spec['serviceName']} is not a headless Service of its pods")
-        elif not head[0]["spec"].get("publishNotReadyAddresses"):
+        elif not governing[0]["spec"].get("publishNotReadyAddresses"):
             found.append(f"{spec['serviceName']} hides pods from each other until they are ready")
     served = {
         ports(workload).get(port.get("targetPort", port["port"]))
@@ -209,29 +215,29 @@ def unknown_pods(resources: list[dict], text: str) -> list[str]:
     ]
 
 
-def by_rules(resources: list[dict]) -> list[str]:
+def rule_problems(resources: list[dict]) -> list[str]:
     """Violations of our own rules: security, probes, volumes and variables."""
     found = []
     for workload in workloads(resources):
         template = pod(workload)
-        found += [f"{name_of(workload)}: {it}" for it in of_pod(template)]
+        found += [f"{name_of(workload)}: {it}" for it in pod_problems(template)]
         claims = {it["metadata"]["name"] for it in workload["spec"].get("volumeClaimTemplates", [])}
         volumes = claims | {it["name"] for it in template.get("volumes", [])}
         for container in template["containers"]:
             name = f"{name_of(workload)}: container {container['name']}"
-            found += [f"{name}: {it}" for it in of_container(container)]
+            found += [f"{name}: {it}" for it in container_problems(container)]
             mounts = {it["name"]: it["mountPath"] for it in container.get("volumeMounts", [])}
             found += [f"{name}: there is no volume {it}" for it in mounts.keys() - volumes]
             found += [f"{name}: its claim {it} is not mounted" for it in claims - mounts.keys()]
             for variable in container.get("env", []):
-                folder = variable.get("value", "")
-                below = any(f"{folder}/".startswith(f"{path}/") for path in mounts.values())
+                directory = variable.get("value", "")
+                below = any(f"{directory}/".startswith(f"{path}/") for path in mounts.values())
                 if variable["name"].endswith("_DIRECTORY") and not below:
-                    found.append(f"{name}: {variable['name']}={folder} is not on a volume")
+                    found.append(f"{name}: {variable['name']}={directory} is not on a volume")
     return found
 
 
-def of_pod(template: dict) -> list[str]:
+def pod_problems(template: dict) -> list[str]:
     """Problems of a pod."""
     security, found = template.get("securityContext", {}), []
     if not security.get("runAsNonRoot"):
@@ -241,7 +247,7 @@ def of_pod(template: dict) -> list[str]:
     return found
 
 
-def of_container(container: dict) -> list[str]:
+def container_problems(container: dict) -> list[str]:
     """Problems of a container."""
     found, seen = [], set()
     security = container.get("securityContext", {})

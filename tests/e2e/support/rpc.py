@@ -30,8 +30,8 @@ def channel(port: int) -> grpc.Channel:
 
 def services(port: int) -> list[str]:
     """The services that a server lists."""
-    with channel(port) as to:
-        return sorted(ProtoReflectionDescriptorDatabase(to).get_services())
+    with channel(port) as connection:
+        return sorted(ProtoReflectionDescriptorDatabase(connection).get_services())
 
 
 class Schema:
@@ -53,10 +53,10 @@ class Schema:
                 message_factory.GetMessageClass(described.output_type),
             )
 
-    def stub(self, to: grpc.Channel, path: str):
+    def stub(self, connection: grpc.Channel, path: str):
         """The function that calls a method, and the class of its request."""
         request, response = self.method(path)
-        call = to.unary_unary(
+        call = connection.unary_unary(
             f"/{path}",
             request_serializer=request.SerializeToString,
             response_deserializer=response.FromString,
@@ -70,20 +70,20 @@ def schema(port: int) -> Schema:
     return Schema(port)
 
 
-def call(known: Schema, port: int, path: str, seconds: float = TIMEOUT, **fields):
+def call(types: Schema, port: int, path: str, timeout: float = TIMEOUT, **fields):
     """Calls a method over a new connection."""
-    with channel(port) as to:
-        stub, request = known.stub(to, path)
-        return stub(request(**fields), timeout=seconds)
+    with channel(port) as connection:
+        stub, request = types.stub(connection, path)
+        return stub(request(**fields), timeout=timeout)
 
 
-def serves(port: int, service: str) -> bool:
-    """Whether a server is serving, by the health check of the kubelet."""
+def is_serving(port: int, service: str) -> bool:
+    """Whether a server is serving, by the gRPC health check that the kubelet uses."""
     request = bytes([10, len(service), *service.encode()])
-    with channel(port) as to:
+    with channel(port) as connection:
         try:
             return (
-                to.unary_unary("/grpc.health.v1.Health/Check")(request, timeout=TIMEOUT)
+                connection.unary_unary("/grpc.health.v1.Health/Check")(request, timeout=TIMEOUT)
                 == b"\x08\x01"
             )
         except grpc.RpcError:

@@ -1,4 +1,4 @@
-"""Controls the containers of compose.yaml."""
+"""Controls the containers of compose.yaml. Run as a program, it removes all of them."""
 
 import contextlib
 import functools
@@ -10,18 +10,21 @@ import signal
 import subprocess
 from collections.abc import Iterable
 
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 # A project name of its own, so that containers of the user are not affected.
 PROJECT = "ensemble-e2e"
 os.environ["COMPOSE_PROJECT_NAME"] = PROJECT
 PROCESSES = ["A", "B", "C", "D", "E", "F"]
-# Every system with checks of its own. Its profile in compose.yaml has the same name.
-SYSTEMS = sorted(path.parent.name for path in pathlib.Path("services").glob("*/containers*"))
+# Every system with end-to-end tests. Its profile in compose.yaml has the same name.
+SYSTEMS = sorted({path.parts[-3] for path in ROOT.glob("services/*/tests/e2e")} - {"console"})
 # The options of `docker compose` for all systems.
-OURS = tuple(word for system in SYSTEMS for word in ("--profile", system))
+ALL_PROFILES = tuple(word for system in SYSTEMS for word in ("--profile", system))
 # The label of containers that are not in compose.yaml.
-EXTRA = f"{PROJECT}=pod"
+EXTRA_LABEL = f"{PROJECT}=pod"
 # The timeout of a command, in seconds. Only a command that hangs takes so long.
 TIMEOUT = 600
+# The timeout of a command that compiles everything, in seconds.
+BUILD_TIMEOUT = 3000
 # The published ports that outgoing connections could use too.
 PORTS = "50051-50147"
 RESERVED = pathlib.Path("/proc/sys/net/ipv4/ip_local_reserved_ports")
@@ -45,36 +48,42 @@ def reserve(ports: str) -> None:
         RESERVED.write_text(f"{ports}\n")
 
 
-def service(process: str) -> str:
+def service_of(process: str) -> str:
     """The service of a process, such as `overlay-a`."""
     return f"overlay-{process.lower()}"
 
 
-def command(
+def run(
     *arguments: str,
-    seconds: float = TIMEOUT,
-    fails: bool = False,
-    given: str = "",
+    timeout: float = TIMEOUT,
+    check: bool = True,
+    stdin: str = "",
     **environment: str,
 ) -> str:
-    """Runs a command with this standard input, and returns its output. With `fails` it may fail."""
+    """Runs a command in the repository, and returns its output. With `check` it must succeed."""
     result = subprocess.run(
         arguments,
         capture_output=True,
         text=True,
-        timeout=seconds,
+        timeout=timeout,
         env={**os.environ, **environment},
-        input=given,
+        input=stdin,
+        cwd=ROOT,
     )
-    if result.returncode != 0 and not fails:
+    if result.returncode != 0 and check:
         tail = "\n".join((result.stdout + result.stderr).strip().splitlines()[-25:])
         raise RuntimeError(f"{' '.join(arguments)}: exit code {result.returncode}:\n{tail}")
     return result.stdout
 
 
-def compose(*arguments: str, seconds: float = TIMEOUT, **environment: str) -> str:
+def compose(*arguments: str, timeout: float = TIMEOUT, **environment: str) -> str:
     """Runs `docker compose`."""
-    return command("docker", "compose", *arguments, seconds=seconds, **environment)
+    return run("docker", "compose", *arguments, timeout=timeout, **environment)
+
+
+def build() -> None:
+    """Builds the images of all systems."""
+    compose(*ALL_PROFILES, "build", "--quiet", timeout=BUILD_TIMEOUT)
 
 
 def down(profiles: Iterable[str], *options: str) -> None:
@@ -86,7 +95,7 @@ def down(profiles: Iterable[str], *options: str) -> None:
         if "has active endpoints" not in str(error):
             raise
         label = f"label=com.docker.compose.project={PROJECT}"
-        listed = command("docker", "network", "ls", "--format", "{{.Name}}", "--filter", label)
+        listed = run("docker", "network", "ls", "--format", "{{.Name}}", "--filter", label)
         for name in listed.split():
             disconnect_removed_containers(name)
         compose(*arguments)
@@ -95,15 +104,15 @@ def down(profiles: Iterable[str], *options: str) -> None:
 def disconnect_removed_containers(network: str) -> None:
     """Docker 20 can keep the endpoint of a container that was killed, started and removed in quick
     succession. Its network cannot be removed until the endpoint is disconnected by force."""
-    endpoints = json.loads(command("docker", "network", "inspect", network))[0]["Containers"]
-    exist = command("docker", "ps", "--all", "--format", "{{.Names}}").split()
+    endpoints = json.loads(run("docker", "network", "inspect", network))[0]["Containers"]
+    exist = run("docker", "ps", "--all", "--format", "{{.Names}}").split()
     for name in {endpoint["Name"] for endpoint in endpoints.values()}.difference(exist):
         print(f"  {network} still has an endpoint of the removed {name}")
-        command("docker", "network", "disconnect", "--force", network, name)
+        run("docker", "network", "disconnect", "--force", network, name)
 
 
 @functools.cache
-def description(*options: str) -> dict:
+def config(*options: str) -> dict:
     """compose.yaml with its variables replaced."""
     return json.loads(compose(*options, "config", "--format", "json"))
 
@@ -111,7 +120,7 @@ def description(*options: str) -> dict:
 @functools.cache
 def addresses() -> dict[str, tuple[str, int]]:
     """Host and port of each process."""
-    text = description()["services"]["overlay-a"]["environment"]["OVERLAY_ADDRESSES"]
+    text = config()["services"]["overlay-a"]["environment"]["OVERLAY_ADDRESSES"]
     found = re.findall(r"(\w+)=([\d.]+):(\d+)", text)
     return {name: (host, int(port)) for name, host, port in found}
 
@@ -121,45 +130,44 @@ def port(process: str) -> int:
     return addresses()[process][1]
 
 
-def container(of: str) -> str:
+def container(service: str) -> str:
     """The container of a service."""
-    return f"{PROJECT}-{of}-1"
+    return f"{PROJECT}-{service}-1"
 
 
-def inspect(of: str) -> dict:
+def inspect(service: str) -> dict:
     """The output of `docker inspect` for a service."""
-    return json.loads(command("docker", "inspect", container(of)))[0]
+    return json.loads(run("docker", "inspect", container(service)))[0]
 
 
-def pid(of: str) -> int:
+def pid(service: str) -> int:
     """The process id of a running container."""
-    found = inspect(of)["State"]["Pid"]
+    found = inspect(service)["State"]["Pid"]
     if not found:
-        raise RuntimeError(f"{of} is not running")
+        raise RuntimeError(f"{service} is not running")
     return found
 
 
 def states(services: Iterable[str]) -> dict[str, dict]:
     """The state of each of these services, as Docker reports it."""
     names = list(services)
-    found = json.loads(command("docker", "inspect", *map(container, names)))
+    found = json.loads(run("docker", "inspect", *map(container, names)))
     return {name: each["State"] for name, each in zip(names, found, strict=True)}
 
 
 def healthy(services: Iterable[str]) -> bool:
-    """Fails unless the health check of each of these services succeeds. Docker runs the same check,
+    """Runs the health check of each service, and raises if one fails. Docker runs the same check,
     but only every few seconds."""
     for name in services:
         test = inspect(name)["Config"]["Healthcheck"]["Test"]
-        command("docker", "exec", container(name), *test[1:])
+        run("docker", "exec", container(name), *test[1:])
     return True
 
 
-def exited(services: Iterable[str]) -> None:
-    """Fails unless all these services have ended with exit code 0."""
+def assert_exited_cleanly(services: Iterable[str]) -> None:
+    """Asserts that all these services have exited with code 0."""
     for name, state in states(services).items():
-        if state["Status"] != "exited" or state["ExitCode"] != 0:
-            raise RuntimeError(f"{name} is {state['Status']} with exit code {state['ExitCode']}")
+        assert (state["Status"], state["ExitCode"]) == ("exited", 0), name
 
 
 def kill(process_id: int) -> None:
@@ -167,7 +175,7 @@ def kill(process_id: int) -> None:
     os.kill(process_id, signal.SIGKILL)
 
 
-def log(name: str, *options: str) -> list[str]:
+def container_logs(name: str, *options: str) -> list[str]:
     """The log of a container, stdout and stderr."""
     result = subprocess.run(
         ["docker", "logs", *options, name],
@@ -182,21 +190,21 @@ def log(name: str, *options: str) -> list[str]:
     return result.stdout.splitlines()
 
 
-def logs(of: str) -> list[str]:
+def logs(service: str) -> list[str]:
     """The log of a service."""
-    return log(container(of))
+    return container_logs(container(service))
 
 
-def evidence() -> str:
+def last_logs() -> str:
     """The state of all containers of this project, and the last lines of each."""
-    form = ["--all", "--filter", f"name=^{PROJECT}-", "--format", "{{.Names}}: {{.Status}}"]
+    options = ["--all", "--filter", f"name=^{PROJECT}-", "--format", "{{.Names}}: {{.Status}}"]
     found = []
-    for row in sorted(command("docker", "ps", *form, fails=True).splitlines()):
-        found.append(f"  ── {row}")
+    for row in sorted(run("docker", "ps", *options, check=False).splitlines()):
+        found.append(f"── {row}")
         # The container may be gone by now.
         with contextlib.suppress(RuntimeError):
-            lines = log(row.partition(":")[0], "--tail", "20")
-            found += [f"    {line[:400]}" for line in lines]
+            lines = container_logs(row.partition(":")[0], "--tail", "20")
+            found += [f"  {line[:400]}" for line in lines]
     return "\n".join(found)
 
 
@@ -205,15 +213,15 @@ def network(name: str = "overlay") -> str:
     return f"{PROJECT}_{name}"
 
 
-def cut_host(host: str) -> None:
+def disconnect_host(host: str) -> None:
     """Disconnects a host from the network."""
-    command("docker", "network", "disconnect", network(), container(host))
+    run("docker", "network", "disconnect", network(), container(host))
 
 
-def join_host(host: str) -> None:
+def reconnect_host(host: str) -> None:
     """Connects a host again, with its old address."""
-    address = description()["services"][host]["networks"]["overlay"]["ipv4_address"]
-    command(
+    address = config()["services"][host]["networks"]["overlay"]["ipv4_address"]
+    run(
         "docker", "network", "connect", "--ip", address, "--alias", host, network(), container(host)
     )
 
@@ -227,25 +235,30 @@ def leftovers(word: str = "") -> list[str]:
         ["network", "--format", "{{.Name}}"],
         ["volume", "--format", "{{.Name}}"],
     ):
-        listed = command("docker", kind, "ls", *options, "--filter", label)
+        listed = run("docker", kind, "ls", *options, "--filter", label)
         found += [f"{kind} {name}" for name in listed.split() if word in name]
     return found
 
 
-def remove() -> int:
+def remove() -> None:
     """Removes all containers, networks and volumes."""
     remove_extra()
-    down([*OURS, "--profile", "collector"], "--volumes", "--remove-orphans", "--timeout", "5")
-    return 0
+    down(
+        [*ALL_PROFILES, "--profile", "collector"], "--volumes", "--remove-orphans", "--timeout", "5"
+    )
 
 
 def remove_extra() -> None:
     """Removes the containers that are not in compose.yaml, and their network."""
-    label = f"label={EXTRA}"
-    found = command("docker", "container", "ls", "--all", "--quiet", "--filter", label).split()
+    label = f"label={EXTRA_LABEL}"
+    found = run("docker", "container", "ls", "--all", "--quiet", "--filter", label).split()
     if found:
-        command("docker", "rm", "--force", "--volumes", *found)
+        run("docker", "rm", "--force", "--volumes", *found)
     name = f"{PROJECT}-pods"
-    if command("docker", "network", "ls", "--quiet", "--filter", f"name=^{name}$"):
+    if run("docker", "network", "ls", "--quiet", "--filter", f"name=^{name}$"):
         disconnect_removed_containers(name)
-        command("docker", "network", "rm", name)
+        run("docker", "network", "rm", name)
+
+
+if __name__ == "__main__":
+    remove()

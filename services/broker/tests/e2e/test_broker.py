@@ -1,82 +1,67 @@
-"""Checks the broker in its containers, with clients and workers on libzmq: those of the original
-lab, and a worker of its own."""
+"""Tests the broker in containers, with legacy and new clients and workers that use libzmq."""
 
 import contextlib
 
-import system
+import pytest
 import zmq
-from harness import PATIENCE, check, expect, until
+
+from support import system
+from support.wait import TIMEOUT, wait_until
+
+# The order of the broker's ports in compose.yaml.
+CLIENT_INPUT, CLIENT_OUTPUT, WORKER_INPUT, WORKER_OUTPUT, SERVICE = range(5)
 
 
-@contextlib.contextmanager
-def sockets():
-    """Opens sockets that are connected to a port, and closes them at the end."""
+@pytest.fixture
+def connect():
+    """A function that connects a socket to a port of the broker."""
     context = zmq.Context()
 
-    def connect(kind: int, port: int) -> zmq.Socket:
+    def open_socket(kind: int, index: int) -> zmq.Socket:
         socket = context.socket(kind)
         # In milliseconds.
-        socket.rcvtimeo = 1000 * PATIENCE
-        socket.connect(f"tcp://127.0.0.1:{port}")
+        socket.rcvtimeo = 1000 * TIMEOUT
+        socket.connect(f"tcp://127.0.0.1:{system.port('broker', 'broker', index)}")
         return socket
 
-    try:
-        yield connect
-    finally:
-        context.destroy(linger=0)
+    yield open_socket
+    context.destroy(linger=0)
 
 
-def work(inputs: zmq.Socket, outputs: zmq.Socket) -> None:
-    """Answers one line, as a worker of the lab does."""
-    _, first, second = inputs.recv_string().split()
-    outputs.send_string(f"gcd for {first} {second} is 6")
-
-
-def lab_is_served(ports: list[int]) -> None:
-    """Sends lines until a worker's answer is published to the clients."""
-    with sockets() as connect:
-        inputs, outputs = connect(zmq.SUB, ports[2]), connect(zmq.PUB, ports[3])
+def test_legacy_client_gets_the_response_of_a_legacy_worker(running, connect):
+    # Without our workers, which would respond as well.
+    with running("broker", "broker"):
+        inputs, outputs = connect(zmq.SUB, WORKER_INPUT), connect(zmq.PUB, WORKER_OUTPUT)
         inputs.subscribe("gcd")
-        client, answers = connect(zmq.REQ, ports[0]), connect(zmq.SUB, ports[1])
-        answers.subscribe("")
-        answers.rcvtimeo = 100
+        client, responses = connect(zmq.REQ, CLIENT_INPUT), connect(zmq.SUB, CLIENT_OUTPUT)
+        responses.subscribe("")
+        responses.rcvtimeo = 100
 
-        def answered() -> bool:
-            """Whether an answer arrives. The subscriptions take effect after some time."""
+        def response_arrives() -> bool:
             client.send_string("gcd 12 18")
             client.recv_string()
             if inputs.poll(100):
-                work(inputs, outputs)
+                _, first, second = inputs.recv_string().split()
+                outputs.send_string(f"gcd for {first} {second} is 6")
             received = []
             with contextlib.suppress(zmq.Again):
                 while True:
-                    received.append(answers.recv_string())
-            expect("gcd 12 18" not in received, "the line is echoed")
+                    received.append(responses.recv_string())
+            assert "gcd 12 18" not in received, "the request is echoed"
             return "gcd for 12 18 is 6" in received
 
-        until("the answer of a worker of the lab", answered)
+        # Subscriptions take effect after a delay.
+        wait_until("the response of the legacy worker arrives", response_arrives)
 
 
-def own_worker_is_used(port: int) -> None:
-    """A client gets the answers of any worker on the service port."""
-    with sockets() as connect:
-        worker, client = connect(zmq.REP, port), connect(zmq.REQ, port)
-        expect(worker.recv_string() == "", "the broker asks which requests the worker can answer")
+def test_client_on_the_service_port_gets_responses_of_any_worker(running, connect):
+    with running("broker", "broker"), running("broker", "broker-prime", "broker-gcd"):
+        worker, client = connect(zmq.REP, SERVICE), connect(zmq.REQ, SERVICE)
+        # With an empty message the broker asks which requests the worker handles.
+        assert worker.recv_string() == ""
         worker.send_string("reverse")
         client.send_string("reverse hello")
         worker.send_string(worker.recv_string().removeprefix("reverse ")[::-1])
-        answer = client.recv_string()
-        expect(answer == "olleh", f"reverse hello: {answer}")
+        assert client.recv_string() == "olleh"
         client.send_string("isprime 7")
-        answer = client.recv_string()
-        expect(answer == "7 is prime", f"isprime 7: {answer}")
-
-
-@check("broker: clients and workers on libzmq are served, and all stop cleanly")
-def answers() -> None:
-    ports = [system.port("broker", "broker", index) for index in range(5)]
-    with system.running("broker", "broker"):
-        # Without the other workers, which would answer as well.
-        lab_is_served(ports)
-        with system.running("broker", "broker-prime", "broker-gcd"):
-            own_worker_is_used(ports[4])
+        assert client.recv_string() == "7 is prime"

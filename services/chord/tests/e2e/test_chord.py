@@ -1,81 +1,73 @@
-"""Checks the hash ring: it has the document's ids, and answers clients outside its network."""
+"""Tests the hash ring in containers, against its course document (docs/origin.md)."""
 
 import json
 import re
-import time
 
-import rpc
-import system
-import topology
-from confined import confined
-from harness import check, expect, until
-from ring import mended
+import pytest
+
+from support import ring, rpc, system, topology
+from support.privileges import assert_unprivileged
+from support.wait import wait_until
 
 PROFILE = ("--profile", "chord")
-REGISTRAR = "chord-registry"
-REGISTRY = "ensemble.chord.v1.RegistryService"
+REGISTRY = "chord-registry"
 NODES = [f"chord-{number}" for number in range(1, 7)]
-ALL = [REGISTRAR, *NODES]
-# The ids of the document's nodes, in order of their start.
+ALL = [REGISTRY, *NODES]
+# The ids that the course document gives the nodes, in order of their start.
 IDS = [24, 26, 2, 16, 31, 25]
+# The only log line that is not JSON. The course document requires it.
+COMPAT_LINE = re.compile(r"assigned node_id=\d+, successor_id=\d+, predecessor_id=\d+")
+
+pytestmark = pytest.mark.usefixtures("cluster")
 
 
-def port(of: str) -> int:
-    """The port of a service, which is published on loopback under the same number."""
-    return system.port("chord", of)
+def address(node: str) -> str:
+    """The address of a node. Its port is published on loopback under the same number."""
+    return f"{node}:{system.port('chord', node)}"
 
 
-def ask(of: str, path: str, **fields):
-    """Calls a method of a service."""
-    return rpc.call(rpc.schema(port(of)), port(of), path, **fields)
+def registered() -> list:
+    """The registered nodes, in order of registration."""
+    port = system.port("chord", REGISTRY)
+    return rpc.call(rpc.schema(port), port, "ensemble.chord.v1.RegistryService/GetChordInfo").nodes
 
 
-def registered() -> list[str]:
-    """The addresses of the registered nodes, in order of registration."""
-    return [each.address for each in ask(REGISTRAR, f"{REGISTRY}/GetChordInfo").nodes]
+@pytest.fixture(scope="module")
+def cluster(module_containers) -> None:
+    """Runs the registry and a stable ring of six nodes."""
 
-
-@check("chord: six nodes start one after another with the document's ids")
-def up() -> str:
-    started = time.monotonic()
-
-    def has_started() -> bool:
-        # Compose gives up if a node does not join within a few seconds, and goes on when repeated.
+    def start() -> bool:
+        # Compose gives up if a node does not join within a few seconds. A retry continues there.
         topology.compose(*PROFILE, "up", "--detach", "--no-build")
         return topology.healthy(ALL)
 
-    until("every container is healthy", has_started)
-    took = time.monotonic() - started
-    nodes = ask(REGISTRAR, f"{REGISTRY}/GetChordInfo").nodes
-    expect([each.id for each in nodes] == IDS, f"registered are {nodes}")
-    addresses = [f"{node}:{port(node)}" for node in NODES]
-    expect([each.address for each in nodes] == addresses, f"registered are {nodes}")
-    return f"after {took:.1f} s; settled {mended()} later"
+    wait_until("every container is healthy", start)
+    ring.wait_until_stable()
 
 
-@check("chord: the containers have no rights that they do not need")
-def unprivileged() -> None:
-    for each in ALL:
-        confined(each, [])
+def test_nodes_register_in_order_with_the_ids_of_the_course_document():
+    nodes = registered()
+    assert [node.id for node in nodes] == IDS
+    assert [node.address for node in nodes] == [address(node) for node in NODES]
 
 
-@check("chord: every log line is JSON, except the document's own")
-def logged() -> str:
-    count = 0
-    for each in ALL:
-        role = topology.description(*PROFILE)["services"][each]["image"].partition("/")[2]
-        for line in topology.logs(each):
-            if re.fullmatch(r"assigned node_id=\d+, successor_id=\d+, predecessor_id=\d+", line):
-                continue
-            expect(json.loads(line).get("service") == role, f"{each} writes {line!r}")
-            count += 1
-    return f"{count} lines"
+@pytest.mark.parametrize("service", ALL)
+def test_container_is_unprivileged(service):
+    assert_unprivileged(service, [])
 
 
-@check("chord: all nodes leave and stop cleanly, and nothing is left", phase="end")
-def stops() -> str:
-    last = NODES[-1]
+@pytest.mark.parametrize("service", ALL)
+def test_log_lines_are_json_except_the_compat_line(service):
+    role = topology.config(*PROFILE)["services"][service]["image"].partition("/")[2]
+    for line in topology.logs(service):
+        if not COMPAT_LINE.fullmatch(line):
+            assert json.loads(line).get("service") == role, line
+
+
+# This test is the last one, because it removes the cluster.
+def test_stopped_nodes_leave_the_ring_and_compose_down_leaves_nothing():
+    *others, last = NODES
     topology.compose(*PROFILE, "stop", last)
-    rest = [f"{node}:{port(node)}" for node in NODES[:-1]]
-    until(f"only {last} has left", lambda: registered() == rest)
-    return f"the rest in {system.end('chord', ALL)}"
+    expected = [address(node) for node in others]
+    wait_until(f"only {last} has left", lambda: [it.address for it in registered()] == expected)
+    system.assert_shuts_down_cleanly("chord", ALL)

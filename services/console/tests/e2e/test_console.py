@@ -1,83 +1,72 @@
-"""Checks the console in its container and in a pod."""
+"""Tests the console in its container and in a pod."""
 
 import http.client
 import pathlib
 
-import confined
-import page
-import pods
-import topology
-from harness import check, expect, until
+import pytest
 
-OVERLAY = pathlib.Path("k8s/overlays/console")
-RING = pathlib.Path("k8s/overlays/chord")
+from support import console, topology
+from support.privileges import assert_unprivileged
+from support.wait import wait_until
+
 NODES = {f"overlay/{process}" for process in topology.PROCESSES}
 
 
-def serving(nodes: dict[str, dict]) -> set[str]:
-    """The keys of the serving nodes."""
-    return {key for key, node in nodes.items() if node["health"] == "serving" and node["view"]}
+def wait_until_serving(session: console.Session, count: int) -> set[str]:
+    """Waits until the console shows this many serving nodes, and returns their keys."""
+
+    def serving() -> set[str]:
+        nodes = session.nodes()
+        keys = {key for key, node in nodes.items() if node["health"] == "serving" and node["view"]}
+        assert len(keys) == count, {key: node["health"] for key, node in nodes.items()}
+        return keys
+
+    return wait_until(f"{count} nodes are serving", serving)
 
 
-@check("console: the page shows all processes after a login with the token from the log")
-def shown() -> None:
-    opened = page.opened()
-    opened.sees("all processes serve", lambda nodes: serving(nodes) == NODES)
-    status, text = opened.ask("/")
-    expect(status == http.client.OK and "<script" in text, f"{status} {text[:300]}")
-    status, text = opened.ask("/metrics")
-    expect("rpc_server_call_duration" in text, f"the metrics are {text[:300]}")
-    status, _ = page.Page(opened.port).ask("/events")
-    expect(status == http.client.UNAUTHORIZED, f"without the token: {status}")
+def test_request_creates_one_trace_with_spans_of_all_processes(overlay):
+    session = console.log_in()
 
-
-@check("console: the container has no rights that it does not need")
-def confinement() -> None:
-    confined.confined(page.SERVICE, [("volume", "/secrets")])
-
-
-def forward(opened: page.Page) -> str:
-    """Sends requests until one is complete, and returns the id of its trace."""
-
-    def complete() -> str:
-        answer, trace_id = opened.run("overlay forward hello")
-        expect(answer["complete"], f"{answer}")
+    def forward() -> str:
+        response, trace_id = session.run("overlay forward hello")
+        assert response["complete"], response
         return trace_id
 
-    return until("all processes take part", complete)
+    trace_id = wait_until("all processes respond", forward)
+
+    def has_all_spans() -> bool:
+        spans = session.call(f"/traces/{trace_id}")["spans"]
+        assert len({span["service"] for span in spans}) >= 4
+        assert len(spans) >= len(topology.PROCESSES)
+        return True
+
+    wait_until("the spans of all processes have arrived", has_all_spans)
 
 
-@check("console: a request creates one trace with spans of all processes")
-def traced() -> str:
-    opened = page.opened()
-    trace_id = forward(opened)
-
-    def whole() -> dict:
-        found = opened.get(f"/traces/{trace_id}")
-        names = {span["service"] for span in found["spans"]}
-        if len(names) < 4 or len(found["spans"]) < len(topology.PROCESSES):
-            raise RuntimeError(f"{len(found['spans'])} spans of {names}")
-        return found
-
-    return f"{len(until('the spans of all processes have arrived', whole)['spans'])} spans"
+def test_login_with_the_token_from_the_log_shows_all_processes(overlay):
+    session = console.log_in()
+    assert wait_until_serving(session, len(NODES)) == NODES
+    status, text = session.request("/")
+    assert status == http.client.OK
+    assert "<script" in text
+    _, text = session.request("/metrics")
+    assert "rpc_server_call_duration" in text
+    status, _ = console.Session(session.port).request("/events")
+    assert status == http.client.UNAUTHORIZED
 
 
-@check("console: in a pod it finds every chord pod behind one Service")
-def in_a_pod() -> str:
-    return pods.alive(RING, in_pods)
+def test_container_is_unprivileged(overlay):
+    assert_unprivileged(console.SERVICE, [("volume", "/secrets")])
 
 
-def in_pods(group: pods.Pods) -> str:
-    """Runs three pods of the ring and the pod of the console."""
-    names = [group.name(ordinal) for ordinal in range(3)]
-    for ordinal in range(len(names)):
-        group.start(ordinal, 10 + ordinal)
-        group.ready(ordinal)
-    beside = pods.Pods.beside(OVERLAY)
-    beside.start(0, 30)
-    opened = page.Page(beside.ready(0))
-    opened.post("/login", {"token": page.token_in(beside.logs(0))})
-    keys = opened.sees(
-        "three pods serve", lambda nodes: len(serving(nodes)) == len(names) and nodes
-    )
-    return f"{', '.join(sorted(keys))}"
+@pytest.mark.kubernetes
+def test_console_in_a_pod_finds_every_pod_behind_one_service(deploy):
+    ring, count = deploy(pathlib.Path("k8s/overlays/chord")), 3
+    for ordinal in range(count):
+        ring.start(ordinal, 10 + ordinal)
+        ring.wait_until_ready(ordinal)
+    pods = deploy(pathlib.Path("k8s/overlays/console"))
+    pods.start(0, 30)
+    session = console.Session(pods.wait_until_ready(0))
+    session.call("/login", {"token": console.token_in(pods.logs(0))})
+    wait_until_serving(session, count)

@@ -1,21 +1,19 @@
-"""Checks the group in containers."""
+"""Tests gossip in containers."""
 
 import json
 
-import cli
-import system
-from harness import check, expect, until
+from support import cli
+from support.wait import wait_until
 
 NODES = [f"gossip-{number}" for number in range(1, 7)]
 
 
-@check("gossip: a text reaches all members")
-def spreads() -> str:
-    def everyone_hears() -> dict:
+def test_rumour_reaches_all_members(running):
+    def reaches_all() -> dict:
         spread = json.loads(cli.ensemble("gossip", "send", "hello", "--json"))
-        expect(spread["reached"] == len(NODES), f"it reached {spread}")
+        assert spread["reached"] == len(NODES)
         return spread
 
-    with system.running("gossip", *NODES):
-        spread = until("a text reaches all", everyone_hears)
-    return f"in {spread['all_us'] / 1000:.1f} ms"
+    with running("gossip", *NODES):
+        spread = wait_until("a rumour reaches all members", reaches_all)
+    print(f"reached all members in {spread['all_us'] / 1000:.1f} ms")

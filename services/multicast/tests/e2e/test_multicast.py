@@ -1,31 +1,27 @@
-"""Checks the ordered chat in containers."""
+"""Tests totally ordered multicast in containers."""
 
 import json
 
-import cli
-import system
-import topology
-from harness import PATIENCE, check, expect, until
+from support import cli, system, topology
+from support.wait import TIMEOUT, wait_until
 
 NODES = [f"multicast-{number}" for number in range(1, 6)]
 
 
-def texts(port: int, count: int) -> list[str]:
-    """The latest messages that a node has delivered."""
-    node = ("--endpoints", f"127.0.0.1:{port}", "--json")
-    printed = cli.ensemble("multicast", *node, "watch", "--latest", "99", "--count", str(count))
-    messages = [json.loads(line) for line in printed.splitlines()]
-    return [it["text"] for it in messages if "text" in it]
+def delivered(node: str, count: int) -> list[str]:
+    """The texts of the latest messages that a node has delivered."""
+    options = ("--endpoints", f"127.0.0.1:{system.port('multicast', node)}", "--json")
+    output = cli.ensemble("multicast", *options, "watch", "--latest", "99", "--count", str(count))
+    messages = [json.loads(line) for line in output.splitlines()]
+    return [message["text"] for message in messages if "text" in message]
 
 
-@check("multicast: a node that crashed delivers the same as the others")
-def one_order() -> None:
-    send = ("multicast", "--timeout", str(PATIENCE), "send")
-    with system.running("multicast", *NODES):
+def test_crashed_node_delivers_the_same_messages_as_the_others(running):
+    send = ("multicast", "--timeout", str(TIMEOUT), "send")
+    with running("multicast", *NODES):
         cli.ensemble(*send, "one")
         topology.kill(topology.pid(NODES[0]))
         cli.ensemble(*send, "two")
-        until("all are members again", lambda: topology.healthy(NODES))
-        for name in NODES:
-            delivered = texts(system.port("multicast", name), 2)
-            expect(delivered == ["one", "two"], f"{name} delivers {delivered}")
+        wait_until("all nodes are members again", lambda: topology.healthy(NODES))
+        for node in NODES:
+            assert delivered(node, 2) == ["one", "two"], node

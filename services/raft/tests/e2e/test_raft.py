@@ -1,20 +1,20 @@
-"""Checks the replicated store in its containers: it survives a network that drops all packets, and
-`docker compose down`."""
+"""Tests the replicated store in containers, under partitions, crashes and `docker compose down`."""
 
 import contextlib
 import time
 
-import cli
-import rpc
-import system
-import topology
-from confined import confined
-from harness import Background, check, expect, until
+import pytest
+
+from support import cli, rpc, system, topology
+from support.load import Background
+from support.privileges import assert_unprivileged
+from support.wait import wait_until
 
 STORE = "ensemble.raft.v1.StoreService"
 PROFILE = ("--profile", "raft")
 NODES = [f"raft-{number}" for number in range(1, 6)]
-VERDICT = "raft keeps its word"
+# The output of a fault test that has passed.
+PASSED = "raft keeps its word"
 
 
 def port(node: str) -> int:
@@ -27,10 +27,15 @@ def leader() -> str:
     return f"raft-{cli.ensemble('raft', 'leader').strip()}"
 
 
-def bring_up() -> None:
-    """Starts all nodes, with faults for `ensemble test`, and waits until they are ready."""
+def wait_until_ready() -> None:
+    """Waits until every node knows a leader."""
+    wait_until("every node is ready", lambda: topology.healthy(NODES))
+
+
+def start() -> None:
+    """Starts all nodes, with fault injection for `ensemble test`."""
     topology.compose(*PROFILE, "up", "--detach", "--no-build", ENSEMBLE_FAULTS="on")
-    until("every node is ready", lambda: topology.healthy(NODES))
+    wait_until_ready()
 
 
 def contents(node: str) -> str:
@@ -46,82 +51,76 @@ def network_address(node: str) -> str:
 
 @contextlib.contextmanager
 def partition(minority: list[str]):
-    """Drops all packets between these nodes and the others, in both directions, for a while."""
+    """Drops all packets between these nodes and the others during a `with` block."""
     others = [network_address(node) for node in NODES if node not in minority]
     rules = "*filter\n"
     for address in others:
         rules += f"-A INPUT -s {address} -j DROP\n-A OUTPUT -d {address} -j DROP\n"
-    inside = [["nsenter", "-t", str(topology.pid(node)), "-n"] for node in minority]
+    namespaces = [["nsenter", "-t", str(topology.pid(node)), "-n"] for node in minority]
     try:
-        for enter in inside:
-            topology.command(*enter, "iptables-restore", "--noflush", given=f"{rules}COMMIT\n")
+        for enter in namespaces:
+            topology.run(*enter, "iptables-restore", "--noflush", stdin=f"{rules}COMMIT\n")
         yield
     finally:
-        for enter in inside:
-            topology.command(*enter, "iptables", "-F")
+        for enter in namespaces:
+            topology.run(*enter, "iptables", "-F")
 
 
-@check("raft: five nodes elect a leader and become ready")
-def up() -> str:
-    started = time.monotonic()
-    bring_up()
-    return f"{leader()} leads after {time.monotonic() - started:.1f} s"
+@pytest.fixture(scope="module")
+def cluster(module_containers) -> None:
+    """Runs five nodes."""
+    start()
 
 
-@check("raft: the profile uses only the default network")
-def one_network() -> None:
-    used = topology.description(*PROFILE)["networks"]
-    expect(list(used) == ["default"], f"it creates {', '.join(used)}")
+def test_five_nodes_elect_a_leader(cluster):
+    assert leader() in NODES
 
 
-@check("raft: the containers can write to their volumes, and have no other rights")
-def unprivileged() -> None:
-    for node in NODES:
-        confined(node, [("volume", "/data")])
+def test_profile_uses_only_the_default_network():
+    assert list(topology.config(*PROFILE)["networks"]) == ["default"]
 
 
-@check("raft: a leader in a minority of two is replaced, and clients see no wrong answer")
-def leader_in_a_minority() -> str:
-    verdicts = []
-    prove = ("prove", "raft", "--running", "--without-faults", "--for", "30s")
-    with Background(lambda: verdicts.append(cli.ensemble(*prove))):
-        old = until("there is a leader", leader)
+@pytest.mark.parametrize("node", NODES)
+def test_container_is_unprivileged(cluster, node):
+    assert_unprivileged(node, [("volume", "/data")])
+
+
+def test_leader_in_a_minority_is_replaced_without_wrong_responses(cluster):
+    reports = []
+    fault_test = ("test", "raft", "--running", "--without-faults", "--for", "30s")
+    with Background(lambda: reports.append(cli.ensemble(*fault_test))):
+        old = wait_until("there is a leader", leader)
         minority = [old, next(node for node in NODES if node != old)]
         with partition(minority):
             started = time.monotonic()
-            until("another node leads", lambda: leader() not in minority)
-            took = time.monotonic() - started
+            wait_until("another node leads", lambda: leader() not in minority)
+            print(f"another leader after {time.monotonic() - started:.1f} s")
             for node in minority:
-                until(f"{node} is not ready", lambda it=node: not rpc.serves(port(it), STORE))
-                expect(rpc.serves(port(node), ""), f"{node} is not alive")
-        until("every node is ready again", lambda: topology.healthy(NODES))
-    expect(any(VERDICT in verdict for verdict in verdicts), f"the clients report {verdicts}")
-    return f"another leader after {took:.1f} s"
+                wait_until(
+                    f"{node} is not ready", lambda it=node: not rpc.is_serving(port(it), STORE)
+                )
+                assert rpc.is_serving(port(node), ""), f"{node} is not alive"
+        wait_until_ready()
+    assert any(PASSED in report for report in reports), reports
 
 
-@check("raft: all keys survive `docker compose down` and `up`")
-def down_and_up() -> str:
-    until("a key is set", lambda: cli.ensemble("raft", "put", "colour", "blue"))
+def test_keys_survive_compose_down_and_up(cluster):
+    wait_until("a key is set", lambda: cli.ensemble("raft", "put", "colour", "blue"))
     before = contents(NODES[0])
-    expect("colour" in before, f"the keys are {before[:200]}")
+    assert "colour" in before
     topology.down(PROFILE)
-    left = [each for each in topology.leftovers("raft") if not each.startswith("volume")]
-    expect(not left, f"left: {left}")
-    bring_up()
+    assert [each for each in topology.leftovers("raft") if not each.startswith("volume")] == []
+    start()
     for node in NODES:
-        expect(contents(node) == before, f"{node} has other keys than before")
-    return f"{len(before.splitlines())} keys"
+        assert contents(node) == before, node
 
 
-@check("raft: it keeps its word while its containers are killed, frozen and cut off")
-def keeps_its_word() -> str:
+def test_fault_test_passes_while_containers_are_killed_frozen_and_partitioned(cluster):
     faults = ["--faults", "kill,freeze,cut", "--for", "10s"]
-    proof = cli.ensemble("prove", "raft", "--running", *faults)
-    expect(VERDICT in proof, proof)
-    until("every node is ready", lambda: topology.healthy(NODES))
-    return proof.splitlines()[0]
+    assert PASSED in cli.ensemble("test", "raft", "--running", *faults)
+    wait_until_ready()
 
 
-@check("raft: all nodes stop cleanly, and `docker compose down` leaves nothing", phase="end")
-def stops() -> str:
-    return f"all in {system.end('raft', NODES)}"
+# This test is the last one, because it removes the cluster.
+def test_nodes_stop_cleanly_and_compose_down_leaves_nothing(cluster):
+    system.assert_shuts_down_cleanly("raft", NODES)

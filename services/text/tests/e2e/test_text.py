@@ -1,16 +1,13 @@
-"""Checks the text service in its container, with a client that learns all types by reflection."""
+"""Tests the text service in its container, with a client that learns all types by reflection."""
 
-import rpc
-import system
-from harness import check, expect
+from support import rpc, system
 
 
-@check("text: new and old clients get answers, and the server stops cleanly")
-def answers() -> None:
+def test_new_and_legacy_clients_get_responses_and_the_server_stops_cleanly(running):
     port = system.port("text", "text")
-    with system.running("text", "text"):
-        types = rpc.schema(port)
-        answer = rpc.call(types, port, "ensemble.text.v1.TextService/Reverse", text="noël")
-        expect(answer.text == "lëon", f"TextService/Reverse answers {answer}")
-        answer = rpc.call(types, port, "Reverse/reverse", text="some text")
-        expect(answer.message == "txet emos", f"Reverse/reverse answers {answer}")
+    with running("text", "text"):
+        schema = rpc.schema(port)
+        response = rpc.call(schema, port, "ensemble.text.v1.TextService/Reverse", text="noël")
+        assert response.text == "lëon"
+        response = rpc.call(schema, port, "Reverse/reverse", text="some text")
+        assert response.message == "txet emos"

@@ -1,23 +1,19 @@
-"""Checks the token ring in containers."""
+"""Tests the token ring in containers."""
 
-import cli
-import system
-import topology
-from harness import PATIENCE, check, expect
+from support import cli, topology
+from support.wait import TIMEOUT
 
-NODES = tuple(f"tokenring-{number}" for number in range(1, 6))
+NODES = [f"tokenring-{number}" for number in range(1, 6)]
 
 
 def lock() -> int:
-    """Takes the lock for a moment, and returns its fencing number."""
-    command = ("--timeout", str(PATIENCE), "lock", "--", "sh", "-c", "echo $ENSEMBLE_FENCE")
+    """Acquires and releases the lock, and returns its fencing token."""
+    command = ("--timeout", str(TIMEOUT), "lock", "--", "sh", "-c", "echo $ENSEMBLE_FENCE")
     return int(cli.ensemble("tokenring", *command))
 
 
-@check("tokenring: fencing numbers grow when all containers restart")
-def survives() -> None:
-    with system.running("tokenring", *NODES):
+def test_fencing_token_grows_after_all_containers_restart(running):
+    with running("tokenring", *NODES):
         before = lock()
         topology.compose("--profile", "tokenring", "restart", *NODES)
-        after = lock()
-        expect(before < after, f"{after} follows {before}")
+        assert lock() > before
