@@ -1,4 +1,4 @@
-# How our YAML reads: as far as yamllint can tell.
+# Lints our YAML.
 extends: default
 ignore: [target/, .git/]
 rules:

@@ -29,7 +29,7 @@ FROM scratch AS tools
 COPY --from=busybox /tools /
 
 FROM ${RUN_BASE}
-# Empty folders. A new volume at such a path gets its owner.
+# Empty directories. A new volume at such a path gets its owner.
 COPY --from=compile --chown=65532:65532 /data /data
 COPY --from=compile --chown=65532:65532 /data /secrets
 # Declared late, so that all roles share the layers above.

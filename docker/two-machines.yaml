@@ -16,7 +16,7 @@ x-environment: &environment
   # The console runs on the first machine.
   OTEL_EXPORTER_OTLP_TRACES_ENDPOINT: http://${HOST_1}:${CONSOLE_TRACES_PORT:-4317}
 
-# `!reset` removes what compose.yaml says: a process needs no container that holds its address.
+# `!reset` removes values of compose.yaml: here a process needs no container that holds its address.
 services:
   console:
     <<: *machine

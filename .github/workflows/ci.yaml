@@ -29,7 +29,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         with: { name: archives, path: target/archives }
 
-  # The archives are built on Linux, so each kind of machine tries its own before a release.
+  # The archives are built on Linux, so each kind of machine tests its own before a release.
   try:
     needs: archives
     strategy:

@@ -1,4 +1,4 @@
-# A broker and its workers. An overlay says how many workers, and from which images.
+# A broker and its workers. Overlays set the number of workers and the images.
 resources:
   - server
   - prime

@@ -33,7 +33,7 @@ spec:
             # The address of this node, which also determines its id.
             - name: CHORD_ADDRESS
               value: $(POD_NAME).chord-nodes:50081
-            # A node joins through one of these. If none answers, a node of this list starts a ring.
+            # A node joins through one of these. If none responds, a listed node starts a ring.
             - name: CHORD_JOIN
               value: >-
                 chord-0.chord-nodes:50081,

@@ -1,4 +1,4 @@
-# A group that spreads rumors. An overlay says how many members, and from which image.
+# A group that spreads rumors. Overlays set the number of members and the image.
 components:
   - ../../components/pod
   - ../../components/spans

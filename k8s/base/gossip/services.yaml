@@ -1,4 +1,4 @@
-# Gives every member a DNS name. Clients ask any of them, and the console sees all.
+# Gives every member a DNS name. Clients connect to any of them, and the console sees all.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
-# Members with names that outlive their pods: gossip-0, gossip-1, … Any number, and any of them can
-# go: a new one learns everything from the others.
+# Members with names that outlive their pods: gossip-0, gossip-1, … You can scale or stop them at
+# any time, because a new member learns the state from the others.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -26,7 +26,7 @@ spec:
                   fieldPath: metadata.name
             - name: GOSSIP_ADDRESS
               value: $(GOSSIP_ID).gossip:50101
-            # The first members tell about all others.
+            # The seed nodes, from which a member learns about all others.
             - name: GOSSIP_PEERS
               value: 0=gossip-0.gossip:50101,1=gossip-1.gossip:50101
           startupProbe: &probe

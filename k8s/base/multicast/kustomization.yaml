@@ -1,4 +1,4 @@
-# A totally ordered chat. An overlay says from which image.
+# A totally ordered chat. Overlays set the image.
 components:
   - ../../components/pod
   - ../../components/spans

@@ -37,7 +37,7 @@ spec:
           livenessProbe: *probe
           # Ready while it is a member of the group.
           readinessProbe: *probe
-          # No limit on CPU time: a node that is throttled looks dead.
+          # No CPU limit, because other nodes suspect a node that is throttled.
           resources:
             requests:
               cpu: 50m

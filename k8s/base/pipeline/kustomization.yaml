@@ -1,5 +1,5 @@
-# The pipeline: a source, workers, masters and their registry. An overlay says how many, and from
-# which images.
+# The pipeline: a source, workers, masters and their registry. Overlays set the replicas and the
+# images.
 components:
   - ../../components/pod
   - ../../components/spans

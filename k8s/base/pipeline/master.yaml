@@ -1,4 +1,4 @@
-# One of them is active. Another one takes over when it fails.
+# One master is active. Another one takes over when it fails.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

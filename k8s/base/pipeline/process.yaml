@@ -1,4 +1,4 @@
-# What all processes of the pipeline share: the port for gRPC, and their own address.
+# A patch for every process of the pipeline: the gRPC port, and the address of the pod.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,5 +1,5 @@
-# Processes find the registry here, and the console finds every process. The registry tells where
-# the others have their own ports.
+# Processes find the registry here, and the console finds every process. The registry lists the
+# other ports of each process.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# Servers without state: any number, and any of them can go.
+# Stateless servers, which can be stopped and scaled at any time.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,4 +1,4 @@
-# The primes servers. An overlay says how many, and from which image.
+# The primes servers. Overlays set the replicas and the image.
 components:
   - ../../components/pod
 resources:

@@ -1,5 +1,5 @@
-# Clients ask any server. Without an address of its own the name leads to every pod, so that the
-# console sees all of them.
+# Clients connect to any server. Headless, so that the name resolves to every pod and the console
+# finds all of them.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,6 +1,6 @@
 # The nodes raft-0, raft-1, … keep their names and volumes when their pods are replaced.
 #
-# The first three found the cluster. Later nodes ask the others to add them, so you can simply
+# The first three are the initial members. Later nodes ask to join the cluster, so you can simply
 # increase `replicas`. Before you decrease it, remove the members: see k8s/README.md.
 apiVersion: apps/v1
 kind: StatefulSet

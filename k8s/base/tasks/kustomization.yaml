@@ -1,4 +1,4 @@
-# The job runner: masters and workers. An overlay says how many, and from which images.
+# The job runner: masters and workers. Overlays set the replicas and the images.
 resources:
   - master
   - worker

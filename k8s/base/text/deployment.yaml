@@ -1,4 +1,4 @@
-# Servers without state, which can be stopped and scaled at any time.
+# Stateless servers, which can be stopped and scaled at any time.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,4 +1,4 @@
-# A drained machine takes one node at a time with it, so that clients find another one.
+# Draining a machine stops one node at a time, so that clients find another one.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,4 +1,4 @@
-# A distributed lock by a token ring. An overlay says from which image.
+# A distributed lock by a token ring. Overlays set the image.
 components:
   - ../../components/pod
   - ../../components/spans

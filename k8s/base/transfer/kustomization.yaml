@@ -1,4 +1,4 @@
-# The file transfer. An overlay says from which image.
+# The file transfer. Overlays set the image.
 components:
   - ../../components/pod
 resources:

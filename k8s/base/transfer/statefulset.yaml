@@ -45,7 +45,7 @@ spec:
             requests:
               cpu: 100m
               memory: 32Mi
-            # Pages of files that are not on disk yet count too.
+            # The limit includes the dirty pages of files that are not on disk yet.
             limits:
               memory: 512Mi
           volumeMounts:

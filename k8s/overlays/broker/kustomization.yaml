@@ -1,7 +1,7 @@
 # A broker, and two workers of each kind.
 resources:
   - ../../base/broker
-# Where your cluster finds the images: `newName` is a registry's.
+# Set each `newName` to the image in your registry.
 images:
   - name: ensemble/broker
     newName: ensemble/broker

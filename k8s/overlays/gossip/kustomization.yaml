@@ -1,7 +1,7 @@
 # Five members of the group.
 resources:
   - ../../base/gossip
-# Where your cluster finds the image: `newName` is a registry's.
+# Set `newName` to the image in your registry.
 images:
   - name: ensemble/gossip-node
     newName: ensemble/gossip-node

@@ -1,7 +1,7 @@
 # Three nodes of the ordered chat.
 resources:
   - ../../base/multicast
-# Where your cluster finds the image: `newName` is a registry's.
+# Set `newName` to the image in your registry.
 images:
   - name: ensemble/multicast-node
     newName: ensemble/multicast-node

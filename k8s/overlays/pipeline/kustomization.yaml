@@ -1,7 +1,7 @@
 # A source, three workers, two masters and a registry.
 resources:
   - ../../base/pipeline
-# Where your cluster finds the images: `newName` is a registry's.
+# Set each `newName` to the image in your registry.
 images:
   - name: ensemble/pipeline-registry
     newName: ensemble/pipeline-registry

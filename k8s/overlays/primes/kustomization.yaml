@@ -1,7 +1,7 @@
 # Two primes servers.
 resources:
   - ../../base/primes
-# Where your cluster finds the image: `newName` is a registry's.
+# Set `newName` to the image in your registry.
 images:
   - name: ensemble/primes-server
     newName: ensemble/primes-server

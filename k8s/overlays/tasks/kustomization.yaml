@@ -1,7 +1,7 @@
 # Two masters and three workers. k8s/README.md explains their secret.
 resources:
   - ../../base/tasks
-# Where your cluster finds the images: `newName` is a registry's.
+# Set each `newName` to the image in your registry.
 images:
   - name: ensemble/task-master
     newName: ensemble/task-master

@@ -1,7 +1,7 @@
 # Three nodes of the token ring.
 resources:
   - ../../base/tokenring
-# Where your cluster finds the image: `newName` is a registry's.
+# Set `newName` to the image in your registry.
 images:
   - name: ensemble/tokenring-node
     newName: ensemble/tokenring-node

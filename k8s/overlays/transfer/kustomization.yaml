@@ -1,7 +1,7 @@
 # A server for files.
 resources:
   - ../../base/transfer
-# Where your cluster finds the image: `newName` is a registry's.
+# Set `newName` to the image in your registry.
 images:
   - name: ensemble/transfer-server
     newName: ensemble/transfer-server

@@ -1,4 +1,4 @@
-# What the workers share. `prime` and `gcd` add a name and an image.
+# The common base of the workers. `prime` and `gcd` add a name and an image.
 resources:
   - deployment.yaml
   - service.yaml

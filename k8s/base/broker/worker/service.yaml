@@ -1,4 +1,4 @@
-# For the console, which sees every worker.
+# For the console, which observes every worker.
 apiVersion: v1
 kind: Service
 metadata:

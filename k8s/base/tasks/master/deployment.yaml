@@ -1,4 +1,4 @@
-# Masters keep everything in PostgreSQL: any number, and any of them can go.
+# Masters keep everything in PostgreSQL, so they can be stopped and scaled at any time.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,5 +1,5 @@
-# Workers and clients use any master. Without an address of its own the name leads to every pod, so
-# that workers find the others when one goes, and the console sees all of them.
+# Workers and clients use any master. Headless, so that the name resolves to every pod: workers
+# fail over to another master, and the console finds all of them.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# For the console, which looks at every worker.
+# For the console, which observes every worker.
 apiVersion: v1
 kind: Service
 metadata:
