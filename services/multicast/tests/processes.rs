@@ -60,7 +60,7 @@ async fn duplicate_and_unlisted_nodes_are_rejected_with_the_reason() {
     addresses[0] = free_address();
     let duplicate = start_node(0, &addresses, &[]).expect_failure(DEADLINE).await;
     assert!(
-        duplicate.contains(&format!("1 at {} says that it is node 1", addresses[0])),
+        duplicate.contains(&format!("1 at {} claims to be node 1", addresses[0])),
         "{duplicate}"
     );
     let fourth = start_node(3, &[group.addresses.clone(), vec![free_address()]].concat(), &[]);

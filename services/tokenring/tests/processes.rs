@@ -143,7 +143,7 @@ async fn second_node_with_a_name_is_rejected() {
     let machines = format!("l1={address},l2={}", ring.addresses[1]);
     let duplicate = ring.start_node(0, &[("TOKENRING_MACHINES", &machines)]);
     let log = duplicate.expect_failure(DEADLINE).await;
-    assert!(log.contains(&format!("l1 at {address} says that it is node 1")), "{log}");
+    assert!(log.contains(&format!("l1 at {address} claims to be node 1")), "{log}");
 }
 
 #[tokio::test]

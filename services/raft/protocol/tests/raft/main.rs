@@ -41,7 +41,7 @@ fn ms(milliseconds: u64) -> Duration {
 
 fn faults(name: &str) -> FaultProfile {
     match name {
-        "calm" => FaultProfile::reliable(),
+        "reliable" => FaultProfile::reliable(),
         "mild" => FaultProfile::mild(),
         "harsh" => FaultProfile::harsh(),
         _ => unstable(),
@@ -135,7 +135,7 @@ fn run_simulations(name: &str, count: u64) {
 
 #[test]
 fn guarantees_hold_without_faults() {
-    run_simulations("calm", 30);
+    run_simulations("reliable", 30);
 }
 
 #[test]
