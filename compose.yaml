@@ -113,7 +113,7 @@ x-chord-role: &chord-role
   <<: *role
   profiles: [chord]
   # A stopping node hands over its keys for up to seven seconds. Then it removes itself from the
-  # registry, finishes open requests and exports its telemetry. Without responses, this takes 14 more
+  # registry, finishes open requests and exports its telemetry. Without responses, it takes 14 more
   # seconds.
   stop_grace_period: 25s
 

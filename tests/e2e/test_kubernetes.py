@@ -41,7 +41,7 @@ def call(port: int, path: str, **fields):
 def members(port: int) -> dict[int, int]:
     """The role of each member that a node knows."""
     response = call(port, f"{CLUSTER}/GetStatus")
-    return {each.member.id: each.member.standing for each in response.members}
+    return {each.member.id: each.member.role for each in response.members}
 
 
 def put(port: int, key: str) -> None:

@@ -14,9 +14,10 @@ pub(crate) fn all() -> Box<dyn Checks> {
 fn no_loss(view: &Value) -> Option<Result<(), String>> {
     let received = field(view, "received")?;
     let states = ["succeeded", "failed", "waiting", "assigned"];
-    let known = states.iter().map(|state| field(view, state)).sum::<Option<u64>>()?;
-    let violation = || format!("{received} requests were received, and {known} are accounted for");
-    Some(if known == received { Ok(()) } else { Err(violation()) })
+    let accounted = states.iter().map(|state| field(view, state)).sum::<Option<u64>>()?;
+    let violation =
+        || format!("{received} requests were received, and {accounted} are accounted for");
+    Some(if accounted == received { Ok(()) } else { Err(violation()) })
 }
 
 #[cfg(test)]

@@ -17,7 +17,8 @@ pub struct Client {
 
 impl Client {
     /// Connects to the first address that accepts. If that is the compat socket `client_inputs`,
-    /// `client_outputs` is the next address, or else the next port.
+    /// the client also subscribes to `client_outputs`: at the next address in the list, or else at
+    /// the next port number.
     ///
     /// # Errors
     ///

@@ -58,10 +58,11 @@ impl Run for Broker {
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let lines = match self {
-            Self::Isprime { numbers } => {
-                numbers.iter().map(|number| line(&IS_PRIME, number)).collect::<Result<_, _>>()?
-            }
-            Self::Gcd { a, b } => vec![line(&GCD, &format!("{a} {b}"))?],
+            Self::Isprime { numbers } => numbers
+                .iter()
+                .map(|number| request_line(&IS_PRIME, number))
+                .collect::<Result<_, _>>()?,
+            Self::Gcd { a, b } => vec![request_line(&GCD, &format!("{a} {b}"))?],
             Self::Request { request } => vec![request.join(" ").into()],
             Self::Check(check) => return check.run(session, &PANEL).await,
         };
@@ -87,7 +88,7 @@ impl Run for Broker {
 
 /// Builds a compat request. It is validated here, because legacy workers ignore a malformed line,
 /// and a simple server then waits forever.
-fn line(handler: &Handler, numbers: &str) -> Result<Bytes, Failure> {
+fn request_line(handler: &Handler, numbers: &str) -> Result<Bytes, Failure> {
     let request = CompatRequest::from_request(&[format!("{} {numbers}", handler.service).into()]);
     Ok(request.ok_or_else(|| Failure::new(handler.remedy()))?.frames().remove(0))
 }

@@ -1,7 +1,7 @@
 //! Correlates the replies of legacy workers with requests, without any I/O.
 //!
-//! Messages on the sockets of the course document (`docs/origin.md`) carry no request id. But its
-//! two replies repeat their request: `7 is prime` can only belong to `isprime 7`. This lets the
+//! Messages on the sockets of the course document (`docs/origin.md`) carry no request id. But both
+//! kinds of reply repeat their request: `7 is prime` can only belong to `isprime 7`. This lets the
 //! broker return such a reply to a client of the service port, and drop duplicates when several
 //! workers reply.
 
@@ -66,7 +66,7 @@ impl CompatRequest {
     }
 }
 
-/// Returns the first words of a single-frame message: one more than the longest reply has.
+/// Splits a single-frame message into at most seven words, one more than the longest reply has.
 fn words(frames: &[Bytes]) -> Option<Vec<&str>> {
     let [line] = frames else { return None };
     Some(str::from_utf8(line).ok()?.split_ascii_whitespace().take(7).collect())
@@ -79,7 +79,7 @@ pub(crate) enum Route {
     Request(RequestId),
     /// All legacy clients.
     Publish,
-    /// Another worker was faster.
+    /// None, because another worker has already replied.
     Duplicate,
 }
 
@@ -96,7 +96,8 @@ struct Entry {
 pub(crate) struct Correlator(BTreeMap<CompatRequest, Entry>);
 
 impl Correlator {
-    /// Records a request, with its id if it is in the queue. Returns false if that id is known.
+    /// Records a request, with its id if it is in the queue. Returns false if that id was already
+    /// recorded.
     pub(crate) fn record(
         &mut self,
         now: Duration,
@@ -109,7 +110,7 @@ impl Correlator {
         id.is_none_or(|id| entry.requests.insert(id))
     }
 
-    /// Routes a reply. `is_pending` returns whether a request of the queue still needs one.
+    /// Routes a reply. `is_pending` returns whether a queued request still awaits its reply.
     pub(crate) fn route(
         &mut self,
         frames: &[Bytes],

@@ -78,7 +78,7 @@ impl Outbox {
         self.0.added.notify_one();
     }
 
-    /// Ends [`Outbox::write_to`] once everything is written.
+    /// Makes [`Outbox::write_to`] return once everything is written.
     pub(crate) fn close(&self) {
         self.pending().is_closed = true;
         self.0.added.notify_one();

@@ -14,8 +14,8 @@ use serde::Serialize;
 use crate::outbox::MESSAGE_OVERHEAD;
 use crate::zmtp::size;
 
-/// A worker prefetches as many requests as it has completed in this time. So a fast worker never
-/// waits for the next request, and no request waits behind a slow one.
+/// A worker prefetches as many requests as it has completed in the last `PREFETCH_PERIOD`. So a
+/// fast worker never waits for the next request, and no request waits behind a slow one.
 const PREFETCH_PERIOD: Duration = Duration::from_millis(10);
 /// The maximum number of requests that a worker prefetches.
 const PREFETCH_LIMIT: usize = 250;
@@ -31,7 +31,7 @@ pub(crate) type PeerId = u64;
 /// Identifies a request. Ids ascend in order of arrival.
 pub(crate) type RequestId = u64;
 
-/// The settings of the same names in `role.rs`.
+/// Each field is documented as a setting in `role.rs`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) max_message_bytes: usize,
@@ -63,7 +63,7 @@ pub(crate) struct ReturnAddress {
 pub(crate) enum Effect {
     Assign(PeerId, RequestId, Vec<Bytes>),
     Reply(ReturnAddress, Vec<Bytes>),
-    /// Replies with an error of the broker.
+    /// Replies with an error from the broker.
     Fail(ReturnAddress, String),
 }
 
@@ -85,20 +85,21 @@ struct Request {
 #[derive(Debug, Default)]
 struct Worker {
     service: Bytes,
-    /// The worker processes the first one. Other workers may have completed some of them.
+    /// The assigned requests. The worker is processing the first; the rest are prefetched. Other
+    /// workers may have completed some of them.
     requests: VecDeque<RequestId>,
-    /// When the worker started its first request.
+    /// When the worker started its current request.
     started: Duration,
     /// The times of its latest replies.
     replies: VecDeque<Duration>,
-    /// It has spent more than the stall timeout on its first request.
+    /// Whether it has spent more than the stall timeout on its current request.
     is_stalled: bool,
 }
 
 impl Worker {
     fn has_room(&self, now: Duration) -> bool {
-        let old = self.replies.partition_point(|&time| time + PREFETCH_PERIOD <= now);
-        self.requests.len() <= self.replies.len() - old
+        let old_replies = self.replies.partition_point(|&time| time + PREFETCH_PERIOD <= now);
+        self.requests.len() <= self.replies.len() - old_replies
     }
 }
 
@@ -134,11 +135,11 @@ pub(crate) struct View {
     pub(crate) workers: BTreeMap<String, usize>,
     /// Workers that make no progress.
     pub(crate) stalled_workers: usize,
-    /// Requests since the start.
+    /// Requests received since the start.
     pub(crate) received: u64,
     /// Requests that got the reply of a worker.
     pub(crate) succeeded: u64,
-    /// Requests that got an error of the broker.
+    /// Requests that got an error from the broker.
     pub(crate) failed: u64,
     /// Requests that were reassigned from a dead or stalled worker.
     pub(crate) retried: u64,
@@ -256,7 +257,8 @@ impl Queue {
         Some(service)
     }
 
-    /// Handles a worker's reply to its first request. An error explains why the reply is unusable.
+    /// Handles a worker's reply to its current request. An error explains why the reply is
+    /// unusable.
     pub(crate) fn on_reply(
         &mut self,
         now: Duration,
@@ -341,11 +343,11 @@ impl Queue {
     /// Requeues a request, unless it is complete or another worker will process it.
     fn requeue(&mut self, id: RequestId) {
         let Some(request) = self.requests.get(&id) else { return };
-        let has_it = |worker: &Worker| match worker.is_stalled {
+        let will_process = |worker: &Worker| match worker.is_stalled {
             true => worker.requests.front() == Some(&id),
             false => worker.requests.contains(&id),
         };
-        if !self.workers.values().any(has_it) {
+        if !self.workers.values().any(will_process) {
             let waiting = self.waiting.entry(request.service.clone()).or_default();
             self.view.retried +=
                 u64::from(waiting.requests.insert((request.return_address.peer, id)));
@@ -405,7 +407,7 @@ impl Queue {
     }
 
     /// Whether a worker of this service is connected and makes progress.
-    pub(crate) fn is_served(&self, service: &[u8]) -> bool {
+    pub(crate) fn has_healthy_worker(&self, service: &[u8]) -> bool {
         self.workers.values().any(|worker| worker.service == service && !worker.is_stalled)
     }
 
@@ -451,7 +453,7 @@ mod tests {
     }
 
     /// Takes all effects, and returns the assignments among them.
-    fn assigned(queue: &mut Queue) -> Vec<(PeerId, RequestId)> {
+    fn take_assignments(queue: &mut Queue) -> Vec<(PeerId, RequestId)> {
         let assignments = queue.effects.drain(..).filter_map(|effect| match effect {
             Effect::Assign(worker, id, _) => Some((worker, id)),
             Effect::Reply(..) | Effect::Fail(..) => None,
@@ -469,7 +471,7 @@ mod tests {
         for _ in 0..2 {
             queue.request(START, client(9), frames("isprime 7"));
         }
-        assert_eq!(assigned(&mut queue), [(2, 1), (1, 2), (3, 3)]);
+        assert_eq!(take_assignments(&mut queue), [(2, 1), (1, 2), (3, 3)]);
         // Only the first reply of the assigned worker counts.
         for (worker, text) in [(8, "no"), (3, "no"), (1, "7 is prime"), (1, "twice")] {
             queue.on_reply(START, worker, 2, Ok(frames(text)));
@@ -489,7 +491,7 @@ mod tests {
         let error =
             Effect::Fail(client(9), "several workers died while processing this request".into());
         assert!(queue.effects.contains(&error), "{queue:?}");
-        assert_eq!(assigned(&mut queue), [(1, 1), (2, 1), (3, 1), (4, 2)]);
+        assert_eq!(take_assignments(&mut queue), [(1, 1), (2, 1), (3, 1), (4, 2)]);
         let View { waiting, assigned, failed, retried, .. } = queue.view();
         assert_eq!((waiting, assigned, failed, retried), (0, 1, 1, 2));
     }
@@ -500,16 +502,16 @@ mod tests {
         for _ in 0..3 {
             queue.request(START, client(9), frames("gcd 4 6"));
         }
-        assert_eq!(assigned(&mut queue), [(1, 1)], "a new worker prefetches nothing");
+        assert_eq!(take_assignments(&mut queue), [(1, 1)], "a new worker prefetches nothing");
         queue.on_reply(START, 1, 1, Ok(frames("2")));
-        assert_eq!(assigned(&mut queue), [(1, 2), (1, 3)], "a fast one does");
+        assert_eq!(take_assignments(&mut queue), [(1, 2), (1, 3)], "a fast one does");
         queue.join(START, 2, "gcd".into());
         queue.tick(STALL - Duration::from_millis(1));
         assert_eq!(queue.effects, []);
         queue.tick(STALL);
-        assert_eq!(assigned(&mut queue), [(2, 3)]);
+        assert_eq!(take_assignments(&mut queue), [(2, 3)]);
         queue.on_reply(STALL, 2, 3, Ok(frames("2")));
-        assert_eq!(assigned(&mut queue), [(2, 2)]);
+        assert_eq!(take_assignments(&mut queue), [(2, 2)]);
         queue.on_reply(STALL, 2, 2, Ok(frames("2")));
         queue.on_reply(STALL, 1, 2, Ok(frames("late")));
         assert_eq!(queue.effects, [Effect::Reply(client(9), frames("2"))]);
@@ -520,7 +522,7 @@ mod tests {
         let mut queue = with_workers(10);
         queue.request(START, client(9), frames("gcd long"));
         (0..30).for_each(|second| queue.tick(Duration::from_secs(second)));
-        assert_eq!(assigned(&mut queue).len(), 4, "after 0, 3, 9 and 21 s");
+        assert_eq!(take_assignments(&mut queue).len(), 4, "after 0, 3, 9 and 21 s");
     }
 
     #[test]
@@ -550,6 +552,6 @@ mod tests {
         };
         assert!(return_address.peer == 8 && reason.contains("BROKER_MAX_QUEUE_BYTES"), "{reason}");
         queue.on_reply(START, 1, 1, Ok(frames("2")));
-        assert_eq!(assigned(&mut queue)[0], (1, id));
+        assert_eq!(take_assignments(&mut queue)[0], (1, id));
     }
 }

@@ -30,7 +30,7 @@ chassis::settings! {
         service_port: u16 = "5559",
         /// The port for health, metrics and observers.
         side_port: u16 = "50133",
-        /// The address or name of this machine that all ports belong to.
+        /// The address or name of this machine on which all ports listen.
         host: String = "127.0.0.1",
         /// The name of this node in the console.
         id: String = "broker",
@@ -58,7 +58,7 @@ chassis::settings! {
         outputs_address: Option<String> = "",
         /// The port for health, metrics and observers; 50134 or 50135 when unset.
         side_port: Option<u16> = "",
-        /// The address or name of this machine that the side port belongs to.
+        /// The address or name of this machine on which the side port listens.
         host: String = "127.0.0.1",
         /// The name of this node in the console; `prime` or `gcd` when unset.
         id: Option<String> = "",
@@ -164,16 +164,16 @@ impl Settings {
 
 impl WorkerSettings {
     fn endpoint(&self) -> anyhow::Result<Endpoint> {
-        let complete = |name: &str, given: &str| {
+        let with_host = |name: &str, given: &str| {
             let is_port = given.parse::<u16>().is_ok();
             let address = if is_port { format!("127.0.0.1:{given}") } else { given.to_owned() };
             ensure!(is_address(&address), "{name}={given}: use HOST:PORT or PORT");
             Ok(address)
         };
-        let inputs = complete("BROKER_ADDRESS", &self.address)?;
+        let inputs = with_host("BROKER_ADDRESS", &self.address)?;
         Ok(match &self.outputs_address {
             Some(given) => {
-                Endpoint::Compat { inputs, outputs: complete("BROKER_OUTPUTS_ADDRESS", given)? }
+                Endpoint::Compat { inputs, outputs: with_host("BROKER_OUTPUTS_ADDRESS", given)? }
             }
             None => Endpoint::Service(inputs),
         })
@@ -203,8 +203,8 @@ async fn broker(chassis: Chassis) -> anyhow::Result<()> {
     let timers = broker.clone();
     tasks.spawn(async move { timers.run_timers().await });
     let work = async {
-        while let Some(ended) = tasks.join_next().await {
-            ended??;
+        while let Some(result) = tasks.join_next().await {
+            result??;
         }
         Ok(())
     };

@@ -1,8 +1,8 @@
 //! Routes messages between the five sockets, the queue and the outboxes of the peers.
 //!
-//! Every frame is forwarded. A client of the service port gets one reply for each request, which is
-//! an error if a limit is exceeded. Only published messages are ever dropped, for a subscriber at
-//! its high-water mark, and they are counted.
+//! All frames of a multipart message are forwarded. A client of the service port gets one reply for
+//! each request, which is an error if a limit is exceeded. Only published messages are ever
+//! dropped, for a subscriber at its high-water mark, and they are counted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,7 +43,8 @@ pub(crate) enum Port {
 }
 
 impl Port {
-    /// Returns our socket type for that of a peer, or `None` if this port rejects it.
+    /// Returns the broker's socket type that matches the peer's, or `None` if this port rejects the
+    /// peer's type.
     pub(crate) fn socket(self, peer: &[u8]) -> Option<&'static str> {
         match (self, peer) {
             (Self::ClientInputs, b"REQ" | b"DEALER") => Some("REP"),
@@ -72,7 +73,7 @@ pub(crate) struct View {
 #[derive(Debug)]
 pub(crate) struct Message {
     pub(crate) frames: Vec<Bytes>,
-    /// It was too long, so only its first frames were kept.
+    /// Whether it was too long, so that only its first frames were kept.
     pub(crate) is_truncated: bool,
 }
 
@@ -81,7 +82,7 @@ pub(crate) struct Message {
 pub(crate) struct Ack {
     pub(crate) envelope: Vec<Bytes>,
     pub(crate) text: String,
-    /// A worker has the line, and will publish a reply.
+    /// Whether a worker has received the line and will publish a reply.
     pub(crate) awaits_reply: bool,
 }
 
@@ -179,7 +180,7 @@ impl Router {
         self.correlator.expire(now);
         let resend = self.resend_at.take_if(|time| *time <= now).is_some();
         for service in [IS_PRIME.service, GCD.service].map(str::as_bytes) {
-            if self.queue.is_served(service) || self.legacy_workers().next().is_none() {
+            if self.queue.has_healthy_worker(service) || self.legacy_workers().next().is_none() {
                 continue;
             }
             let pending = self.queue.pending(service);
@@ -195,15 +196,15 @@ impl Router {
     pub(crate) fn has_room_for(&self, port: Port, peer: PeerId) -> bool {
         let connection = &self.connections[&(port, peer)];
         let is_client = matches!(port, Port::Service | Port::ClientInputs) && !connection.is_worker;
-        let reads = || connection.outbox.bytes() < self.limits.max_queue_bytes / 4;
-        !is_client || (self.queue.has_room_for(peer) && reads())
+        let reads_replies = || connection.outbox.bytes() < self.limits.max_queue_bytes / 4;
+        !is_client || (self.queue.has_room_for(peer) && reads_replies())
     }
 
     /// Forwards a message. Returns the acknowledgement that a legacy client expects.
     ///
     /// # Errors
     ///
-    /// The peer must be disconnected.
+    /// A subscription exceeds a limit. The caller must then disconnect the peer.
     pub(crate) fn receive(
         &mut self,
         now: Duration,
@@ -255,8 +256,8 @@ impl Router {
             Ok(body) => body,
             Err(reason) => return self.queue.reject(return_address, reason),
         };
-        let is_served = self.queue.is_served(&service_name(&body));
-        let request = if is_served { None } else { CompatRequest::from_request(&body) };
+        let has_healthy_worker = self.queue.has_healthy_worker(&service_name(&body));
+        let request = if has_healthy_worker { None } else { CompatRequest::from_request(&body) };
         let id = self.queue.request(now, return_address, body);
         if let Some(request) = request {
             self.send_to_legacy_workers(now, request, id, false);
@@ -284,8 +285,8 @@ impl Router {
         }
     }
 
-    /// Forwards a line of a legacy client, which reads one message for it: the reply, an error, or
-    /// the line itself if no worker receives it.
+    /// Forwards a line of a legacy client. The client then expects exactly one message: the reply,
+    /// an error, or the line itself if no worker receives it.
     fn on_line(
         &mut self,
         now: Duration,
@@ -328,7 +329,7 @@ impl Router {
         let body = body.unwrap_or_else(|reason| {
             self.dropped += 1;
             self.events.publish(&reason);
-            error(&reason)
+            error_reply(&reason)
         });
         match self.correlator.route(&body, |id| self.queue.is_pending(id)) {
             Route::Request(id) => self.queue.finish(id, Ok(body)),
@@ -387,7 +388,9 @@ impl Router {
                 Effect::Reply(ReturnAddress { envelope: None, .. }, body)
                     if error_of(&body).is_some() => {}
                 Effect::Reply(return_address, body) => self.reply(return_address, &body),
-                Effect::Fail(return_address, reason) => self.reply(return_address, &error(&reason)),
+                Effect::Fail(return_address, reason) => {
+                    self.reply(return_address, &error_reply(&reason))
+                }
             }
         }
     }
@@ -404,11 +407,11 @@ impl Router {
         if client.outbox.bytes() < limit {
             return client.outbox.push(zmtp::encode(&envelope, body));
         }
-        // These errors are bounded, because no further request of this client is read.
+        // The number of these errors is bounded, because no further request of this client is read.
         let reason = format!(
             "the reply was dropped, because unread replies exceed BROKER_MAX_QUEUE_BYTES={limit}"
         );
-        client.outbox.push(zmtp::encode(&envelope, &error(&reason)));
+        client.outbox.push(zmtp::encode(&envelope, &error_reply(&reason)));
     }
 
     /// Sends a message to the subscribers of its first frame. Returns whether there are any.
@@ -447,6 +450,6 @@ fn assignment(id: RequestId, body: &[Bytes]) -> Bytes {
     zmtp::encode(&[Bytes::copy_from_slice(&id.to_be_bytes()), Bytes::new()], body)
 }
 
-fn error(reason: &str) -> Vec<Bytes> {
+fn error_reply(reason: &str) -> Vec<Bytes> {
     vec![format!("error: {reason}").into()]
 }

@@ -77,9 +77,9 @@ impl Broker {
         let outbox = Outbox::default();
         let id = self.router().join(self.started.elapsed(), port, peer.is("REP"), outbox.clone());
         let mut writing = pin!(outbox.write_to(output));
-        let ended = tokio::select! {
-            ended = self.receive_from(port, id, input, &outbox) => ended,
-            ended = &mut writing => ended,
+        let result = tokio::select! {
+            result = self.receive_from(port, id, input, &outbox) => result,
+            result = &mut writing => result,
             () = shutdown.requested() => {
                 self.router().stop();
                 outbox.close();
@@ -87,7 +87,7 @@ impl Broker {
             }
         };
         self.router().leave(self.started.elapsed(), port, id);
-        ended
+        result
     }
 
     async fn receive_from(
@@ -98,7 +98,7 @@ impl Broker {
         outbox: &Outbox,
     ) -> io::Result<()> {
         let mut published = self.router().watch_published();
-        let (mut count, mut workers_reply) = (0_u32, true);
+        let (mut count, mut workers_are_replying) = (0_u32, true);
         loop {
             // Backpressure: TCP slows down a client that sends too much or reads too little.
             while !self.router().has_room_for(port, id) {
@@ -117,13 +117,13 @@ impl Broker {
                 }
                 Received::Ping(_) | Received::Ready(_) | Received::Other => continue,
             };
-            workers_reply |= published.has_changed().unwrap_or_default();
+            workers_are_replying |= published.has_changed().unwrap_or_default();
             published.mark_unchanged();
             let ack = self.router().receive(self.started.elapsed(), port, id, message)?;
             let Some(ack) = ack else { continue };
-            // After one timeout, no line waits until a worker replies again.
-            if ack.awaits_reply && workers_reply {
-                workers_reply = timeout(MAX_ACK_DELAY, published.changed()).await.is_ok();
+            // After a timeout, lines are acknowledged at once until a worker replies again.
+            if ack.awaits_reply && workers_are_replying {
+                workers_are_replying = timeout(MAX_ACK_DELAY, published.changed()).await.is_ok();
             }
             outbox.push(zmtp::encode(&ack.envelope, &[Bytes::from(ack.text)]));
         }

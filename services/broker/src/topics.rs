@@ -14,7 +14,7 @@ pub(crate) struct Topics {
 }
 
 impl Topics {
-    /// Applies a message of a subscriber: a topic after the byte 1 subscribes, and after 0 cancels.
+    /// Applies a subscriber's message: the byte 1 to subscribe or 0 to cancel, then the topic.
     pub(crate) fn apply(&mut self, message: &[u8]) {
         match message {
             [1, topic @ ..] if self.topics.insert(topic.to_vec()) => {

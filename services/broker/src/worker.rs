@@ -79,7 +79,7 @@ impl Handler {
 /// Where a worker connects.
 #[derive(Debug)]
 pub(crate) enum Endpoint {
-    /// The service port of our broker.
+    /// The service port of a native broker.
     Service(String),
     /// The sockets `worker_inputs` and `worker_outputs` of the course document (`docs/origin.md`).
     Compat { inputs: String, outputs: String },
@@ -90,7 +90,7 @@ pub(crate) enum Endpoint {
 pub(crate) struct View {
     /// Whether the worker is connected to the broker.
     is_connected: bool,
-    /// Requests since the start.
+    /// Replies computed since the start.
     replies: u64,
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct View {
 pub(crate) struct Worker {
     handler: &'static Handler,
     view: Arc<Mutex<View>>,
-    /// Follows `is_connected` of the view.
+    /// Mirrors `is_connected` of the view.
     pub(crate) is_ready: watch::Sender<bool>,
 }
 
@@ -112,8 +112,8 @@ impl Worker {
         *self.view.lock().expect("no holder panics")
     }
 
-    fn update_view(&self, update_view: impl FnOnce(&mut View)) {
-        update_view(&mut self.view.lock().expect("no holder panics"));
+    fn update_view(&self, change: impl FnOnce(&mut View)) {
+        change(&mut self.view.lock().expect("no holder panics"));
     }
 
     fn set_connected(&self, is_connected: bool) {

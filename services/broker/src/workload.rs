@@ -19,7 +19,7 @@ use crate::worker::{GCD, IS_PRIME};
 use crate::zmtp::Connection;
 
 /// Numbers are below this bound, which makes repetitions rare.
-const NUMBERS: u64 = 1 << 30;
+const NUMBER_LIMIT: u64 = 1 << 30;
 /// The maximum number of requests that a client has in flight.
 const REQUESTS_LIMIT: usize = 4;
 
@@ -40,7 +40,7 @@ pub static WORKLOAD: Workload = Workload {
 
 /// Returns a random operation and its input.
 fn random_request(random: &mut StdRng) -> (&'static str, Value) {
-    let mut number = || random.random_range(0..NUMBERS);
+    let mut number = || random.random_range(0..NUMBER_LIMIT);
     match number() % 2 {
         0 => ("isprime", json!({ "line": format!("isprime {}", number()) })),
         _ => ("gcd", json!({ "line": format!("gcd {} {}", 12 * number(), 18 * number()) })),
@@ -60,20 +60,20 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
     let addresses = client.other_addresses("broker", "service_port").await?;
     let (mut connection, mut serial) = (None, 0_u64);
     while client.next().await {
-        let mut calls = BTreeMap::new();
+        let mut pending = BTreeMap::new();
         for _ in 0..client.random.random_range(1..=REQUESTS_LIMIT) {
-            let (operation, input) = random_request(&mut client.random);
-            let call = client.begin(operation, &input);
+            let (name, input) = random_request(&mut client.random);
+            let operation = client.begin(name, &input);
             serial += 1;
             let id = Bytes::copy_from_slice(&serial.to_be_bytes());
-            calls.insert(id, (line(&input).to_owned(), call));
+            pending.insert(id, (line(&input).to_owned(), operation));
         }
         let exchange = async {
             let broker = match &mut connection {
                 Some(broker) => broker,
                 None => connection.insert(Connection::open(&addresses[0], "DEALER").await?),
             };
-            send_all(&client, broker, &mut calls).await
+            send_all(&client, broker, &mut pending).await
         };
         if !matches!(timeout(client.deadline(), exchange).await, Ok(Ok(()))) {
             // Late replies are dropped with the connection.
@@ -88,17 +88,17 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
 async fn send_all(
     client: &Client,
     broker: &mut Connection,
-    calls: &mut BTreeMap<Bytes, (String, PendingOperation)>,
+    pending: &mut BTreeMap<Bytes, (String, PendingOperation)>,
 ) -> io::Result<()> {
-    for (id, (line, _)) in &*calls {
+    for (id, (line, _)) in &*pending {
         broker.send(&[id.clone(), Bytes::new()], &[line.clone().into()]).await?;
     }
-    while !calls.is_empty() {
+    while !pending.is_empty() {
         let frames = broker.receive().await?;
         let reply = frames.last().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
-        match frames.first().and_then(|id| calls.remove(id)) {
-            Some((_, call)) if reply.starts_with("error: ") => call.failed(reply),
-            Some((_, call)) => call.succeeded(reply),
+        match frames.first().and_then(|id| pending.remove(id)) {
+            Some((_, operation)) if reply.starts_with("error: ") => operation.failed(reply),
+            Some((_, operation)) => operation.succeeded(reply),
             None => client.begin("nothing", json!({})).succeeded(reply),
         }
     }

@@ -66,7 +66,7 @@ pub(crate) fn split_envelope(
     (frames, body)
 }
 
-/// Returns the reason if this body is an error of the broker or of a worker.
+/// Returns the reason if this body is an error reply from the broker or a worker.
 pub(crate) fn error_of(body: &[Bytes]) -> Option<&str> {
     let [text] = body else { return None };
     str::from_utf8(text.strip_prefix(b"error: ")?).ok()
@@ -177,7 +177,7 @@ fn command(mut body: Bytes) -> io::Result<Received> {
         }
         // The first two bytes are the TTL. The context of at most 16 bytes follows.
         b"PING" if body.len() >= 2 => Ok(Received::Ping(body.slice(2..body.len().min(18)))),
-        // ZMTP 3.0 sends subscriptions as messages that begin with 1 or 0, so these become such.
+        // Converts both commands to their ZMTP 3.0 form: a message that begins with 1 or 0.
         b"SUBSCRIBE" => Ok(Received::Message(vec![[&[1], &*body].concat().into()])),
         b"CANCEL" => Ok(Received::Message(vec![[&[0], &*body].concat().into()])),
         _ => Ok(Received::Other),
@@ -306,19 +306,21 @@ impl Input {
                 return Err(not_zmtp());
             }
         }
-        let theirs = self.bytes.split_to(greeting().len());
-        if theirs[9] != 0x7f || theirs[10] < 3 || theirs[12..17] != *b"NULL\0" {
+        let peer_greeting = self.bytes.split_to(greeting().len());
+        if peer_greeting[9] != 0x7f || peer_greeting[10] < 3 || peer_greeting[12..17] != *b"NULL\0"
+        {
             return Err(not_zmtp());
         }
         let Received::Ready(socket) = self.receive().await? else {
             return Err(violation("the peer rejects this type of socket"));
         };
-        Ok(Peer { socket, has_heartbeats: theirs[10..12] >= [3, 1][..] })
+        Ok(Peer { socket, has_heartbeats: peer_greeting[10..12] >= [3, 1][..] })
     }
 }
 
-/// Performs the server's side of the handshake. `socket` returns our socket type for that of the
-/// client, or `None` to reject the client. Messages longer than about `limit` bytes are truncated.
+/// Performs the server's side of the handshake. `socket` maps the client's socket type to the
+/// server's, or returns `None` to reject the client. Messages longer than about `limit` bytes are
+/// truncated.
 pub(crate) async fn accept(
     stream: TcpStream,
     limit: usize,
@@ -346,7 +348,7 @@ pub(crate) struct Connection {
     input: Input,
     output: OwnedWriteHalf,
     /// A message that arrived during [`Connection::subscribe`].
-    early: Option<Vec<Bytes>>,
+    buffered: Option<Vec<Bytes>>,
 }
 
 impl Connection {
@@ -357,28 +359,28 @@ impl Connection {
             let mut handshake = greeting().to_vec();
             write_ready(&mut handshake, socket);
             let (peer, input, output) = Input::open(stream, MESSAGE_LIMIT, &handshake).await?;
-            let fits = match socket {
+            let is_compatible = match socket {
                 "REQ" => peer.is("ROUTER") || peer.is("REP"),
                 "SUB" => peer.is("PUB") || peer.is("XPUB"),
                 "PUB" => peer.is("SUB") || peer.is("XSUB"),
                 _ => true,
             };
-            if !fits {
-                let theirs = String::from_utf8_lossy(&peer.socket);
-                return Err(violation(format!("a {theirs} socket does not serve {socket}")));
+            if !is_compatible {
+                let peer_socket = String::from_utf8_lossy(&peer.socket);
+                return Err(violation(format!("a {peer_socket} socket does not serve {socket}")));
             }
-            Ok(Self { peer, input, output, early: None })
+            Ok(Self { peer, input, output, buffered: None })
         };
         timeout(HANDSHAKE_TIMEOUT, opening).await?
     }
 
     /// Subscribes to a topic, and waits until the server has read the subscription, because a
-    /// publisher drops what it sends before.
+    /// publisher drops all messages until then.
     pub(crate) async fn subscribe(&mut self, topic: &str) -> io::Result<()> {
         self.send(&[], &[subscription(topic)]).await?;
         if self.peer.has_heartbeats {
             self.ping().await?;
-            self.early = self.next().await?;
+            self.buffered = self.next().await?;
         }
         Ok(())
     }
@@ -386,10 +388,10 @@ impl Connection {
     /// Waits for the next message. Sends heartbeats and replies to them meanwhile.
     pub(crate) async fn receive(&mut self) -> io::Result<Vec<Bytes>> {
         loop {
-            if let Some(frames) = self.early.take() {
+            if let Some(frames) = self.buffered.take() {
                 return Ok(frames);
             }
-            self.early = self.next().await?;
+            self.buffered = self.next().await?;
         }
     }
 

@@ -292,7 +292,7 @@ async fn hostile_and_vanishing_clients_do_not_stop_the_broker() {
             stream.write_all(&[hello, huge].concat()).await.expect("sent");
             let _ = stream.shutdown().await;
             let closing = timeout(DEADLINE, stream.read_to_end(&mut Vec::new())).await;
-            // Closed in order, or reset.
+            // Both a graceful close and a reset are accepted.
             let _ = closing.expect("the broker closes the connection");
         }
     }

@@ -151,7 +151,7 @@ export class Drawing {
         this.layoutKey = key;
         const before = this.radius;
         this.layOut(layout, width);
-        // Node symbols keep the size from their creation.
+        // Glyphs keep the radius that they were created with, so recreate them.
         if (this.radius !== before) this.keyed.reset();
         this.isPathDrawn = false;
       } else {

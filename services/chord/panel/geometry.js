@@ -7,8 +7,8 @@ const RESOLUTION = 1n << 48n;
 /** The angle of a position on a ring of 2^bits, in radians, 0 at the top. */
 export function angle(at, bits) {
   const size = 1n << BigInt(Math.min(64, Math.max(1, Math.round(number(bits, 64)))));
-  const parts = Number(((at % size) * RESOLUTION) / size);
-  return (parts / Number(RESOLUTION)) * 2 * Math.PI;
+  const fraction = Number(((at % size) * RESOLUTION) / size);
+  return (fraction / Number(RESOLUTION)) * 2 * Math.PI;
 }
 
 /** The point at an angle and a radius around a centre. */
@@ -75,10 +75,10 @@ export function ring(nodes) {
     if (at === null) continue;
     members.push({ node, at, view });
   }
-  const widest = members.reduce((max, each) => (each.at > max ? each.at : max), 0n);
+  const maxId = members.reduce((max, each) => (each.at > max ? each.at : max), 0n);
   const size = Math.min(
     64,
-    bits > 0 ? Math.max(bits, widest.toString(2).length) : widest.toString(2).length,
+    bits > 0 ? Math.max(bits, maxId.toString(2).length) : maxId.toString(2).length,
   );
   members.sort((a, b) => (a.at < b.at ? -1 : a.at > b.at ? 1 : byName(a.node.key, b.node.key)));
   for (const each of members) {

@@ -1,11 +1,11 @@
 //! The guarantees of the ring, checked on the views of its nodes.
 //!
-//! A changing ring passes through states that are not guaranteed, and the views are not from the
-//! same moment. So the ring is checked only when it is stable: for a minute no node has joined,
-//! left, restarted, become reachable or unreachable, or changed its neighbours; no fault is
+//! A changing ring passes through states in which the guarantees do not hold, and the views are not
+//! from the same moment. So the ring is checked only when it is stable: for a minute no node has
+//! joined, left, restarted, become reachable or unreachable, or changed its neighbours; no fault is
 //! injected; every neighbour that a node names is observed; and no node suspects another one (a
-//! partitioned network has two correct rings). Each member must also have shown a new view since,
-//! which shows that it is alive.
+//! partitioned network has two correct rings). Each member must also have published a view since
+//! the last change, which proves that it is alive.
 //!
 //! Fingers are not checked, and neither is a ring that is only partly observed.
 
@@ -30,7 +30,7 @@ struct Node {
     view: Option<View>,
     reachable: bool,
     faulty: bool,
-    seen: u64,
+    view_changed: u64,
     load_changed: u64,
 }
 
@@ -89,23 +89,23 @@ impl Checks for ChordChecks {
         self.has_new_observations = true;
     }
 
-    fn observe(&mut self, time: Time, seen: &Observation, changes: Changes, _: &Processes) {
+    fn observe(&mut self, time: Time, process: &Observation, changes: Changes, _: &Processes) {
         let Time { at, steady } = time;
-        let node = self.nodes.entry(seen.key.to_owned()).or_default();
-        (node.reachable, node.faulty) = (seen.reachable, seen.faulty);
+        let node = self.nodes.entry(process.key.to_owned()).or_default();
+        (node.reachable, node.faulty) = (process.reachable, process.faulty);
         let mut changed = changes.process || changes.condition;
         if changes.process {
             node.view = None;
         }
         if changes.view {
-            let view = seen.view.and_then(View::read);
+            let view = process.view.and_then(View::read);
             let topology = |view: &Option<View>| view.as_ref().map(|view| view.topology.clone());
             let load = |view: &Option<View>| view.as_ref().map(|view| view.load);
             changed |= topology(&node.view) != topology(&view);
             if load(&node.view) != load(&view) {
                 node.load_changed = steady;
             }
-            node.seen = steady;
+            node.view_changed = steady;
             self.has_new_observations = true;
             if let Some(view) = &view {
                 self.own_interval.check(at, view.interval_violation());
@@ -138,7 +138,7 @@ impl Checks for ChordChecks {
         }
         let invariants =
             Invariants::new(views[0].topology.id_space, views.iter().map(|view| view.member()));
-        let are_alive = members().all(|node| self.last_change.steady < node.seen);
+        let are_alive = members().all(|node| self.last_change.steady < node.view_changed);
         // A member does not serve its interval while its keys are still arriving.
         let is_loading = views.iter().any(|view| view.topology.ready.is_none());
         let has_keys = !is_loading || members().all(|node| is_stable_since(node.load_changed));

@@ -155,15 +155,15 @@ impl Client {
     async fn call<Q: ClientRequest, T>(
         &self,
         request: Q,
-        read: impl Fn(Q::Response) -> Option<T>,
+        decode_response: impl Fn(Q::Response) -> Option<T>,
     ) -> Result<T, Error> {
         let deadline = Instant::now() + self.deadline;
         let mut backoff = BACKOFF;
         loop {
             let preferred = self.preferred.load(Ordering::Relaxed);
             let mut reason = String::new();
-            for turn in 0..self.nodes.len() {
-                let index = (preferred + turn) % self.nodes.len();
+            for offset in 0..self.nodes.len() {
+                let index = (preferred + offset) % self.nodes.len();
                 let node = &self.nodes[index];
                 let mut until = deadline;
                 if Q::IS_READ {
@@ -172,7 +172,8 @@ impl Client {
                 match node.send_until(request.clone(), until).await {
                     Ok(response) => {
                         self.preferred.store(index, Ordering::Relaxed);
-                        return read(response).ok_or_else(|| node.malformed_response(Q::IS_READ));
+                        return decode_response(response)
+                            .ok_or_else(|| node.malformed_response(Q::IS_READ));
                     }
                     Err(Error::Unavailable(problem)) => reason = problem,
                     Err(error) => {

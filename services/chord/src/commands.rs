@@ -16,7 +16,7 @@ use crate::client::{Client, Error, NodeClient};
 
 /// The maximum number of nodes of a registry that a client uses.
 const ENDPOINTS_LIMIT: usize = 16;
-/// The exit code if a key exists that should not, or the other way round.
+/// The exit code if a key unexpectedly exists or is missing.
 const CONDITION_FAILED: u8 = 3;
 
 /// The commands of the hash ring.
@@ -141,7 +141,7 @@ impl<'a> Context<'a> {
             let reason = format!("--registry has no effect, because {name} is an address");
             return Err(Failure::new(reason).remedy("remove it").code(2));
         }
-        // An id or a service of the topology here does not identify a node of another registry.
+        // An id or a service of the local topology does not identify a node of another registry.
         if self.registry.is_none()
             && let Ok(node) = self.session.node("chord-node", name)
         {
@@ -169,7 +169,7 @@ fn explain(subject: &str) -> impl Fn(Error) -> Failure {
     }
 }
 
-/// Ends a command with exit code 3 unless its condition was met.
+/// Fails with exit code 3 unless its condition was met.
 fn require(condition: bool) -> Result<(), Failure> {
     if condition { Ok(()) } else { Err(Failure::silent(CONDITION_FAILED)) }
 }

@@ -77,9 +77,9 @@ pub(crate) fn id_space(bits: u32) -> anyhow::Result<IdSpace> {
 pub(crate) fn name(text: &str) -> anyhow::Result<Arc<str>> {
     ensure!(!text.is_empty(), "empty; give the ring a name");
     ensure!(text.len() <= NAME_LIMIT, "{} bytes; at most {NAME_LIMIT}", text.len());
-    let plain = |byte: u8| byte.is_ascii_graphic() && byte != b'/';
+    let is_allowed = |byte: u8| byte.is_ascii_graphic() && byte != b'/';
     ensure!(
-        text.bytes().all(plain),
+        text.bytes().all(is_allowed),
         "use letters, digits and punctuation, but no `/` and no spaces"
     );
     Ok(text.into())
@@ -95,12 +95,12 @@ mod tests {
 
     #[test]
     fn adler32_ids_match_the_course_document() {
-        let five = ring(5, IdScheme::Registry);
+        let five_bits = ring(5, IdScheme::Registry);
         for (key, id) in [("Kazan", 22), ("Moscow", 25), ("Minsk", 3)] {
-            assert_eq!(five.key(key.as_bytes()), Id(id), "{key}");
+            assert_eq!(five_bits.key(key.as_bytes()), Id(id), "{key}");
         }
         assert_eq!(ring(64, IdScheme::Registry).key(b"Kazan"), Id(94_241_270));
-        assert_eq!(five.node("127.0.0.1:5001"), None);
+        assert_eq!(five_bits.node("127.0.0.1:5001"), None);
     }
 
     /// Expected values from Python's hashlib.

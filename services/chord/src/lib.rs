@@ -11,7 +11,7 @@
 //! | `validation.rs` | validates the messages of other nodes |
 //! | `wire.rs` | converts between the types of gRPC and those of the protocol |
 //! | `client.rs` | the typed client |
-//! | `commands.rs` | `ensemble chord …`, which is also the form in the console |
+//! | `commands.rs` | `ensemble chord …`, in the terminal, the shell and the console |
 //! | `checks.rs` | its guarantees, checked on the views of its nodes |
 //! | `workload.rs` | what `ensemble test chord` does, and the bugs that it can inject |
 

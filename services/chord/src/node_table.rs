@@ -1,10 +1,11 @@
 //! The registry's data: the id of each node, and when it expires. Does no I/O; callers pass the
-//! time since its start.
+//! time since the registry started.
 //!
-//! A node that registers with an incarnation must renew it before its lease expires. Only one
-//! process is valid per address: a new incarnation at the same address replaces the old one, which
-//! can no longer renew. Nothing is persisted. After the registry restarts, nodes register again
-//! with the ids that they have. A new node that got one of these ids before must give it up.
+//! A node that registers with an incarnation must renew its registration before its lease expires.
+//! Only one process is valid per address: a new incarnation at the same address replaces the old
+//! one, which can no longer renew. Nothing is persisted. After the registry restarts, nodes
+//! register again with the ids that they have. A new node that was assigned one of these ids
+//! meanwhile must give it up.
 
 mod python_random;
 #[cfg(test)]
@@ -121,11 +122,11 @@ impl NodeTable {
         id: Option<Id>,
         incarnation: u64,
     ) -> Result<Id, RegistrationError> {
-        let same = self.entries[&known].incarnation == incarnation;
+        let is_same_incarnation = self.entries[&known].incarnation == incarnation;
         match id {
             _ if incarnation == NEVER_RENEWS => Err(RegistrationError::Registered(known)),
             None => Ok(known),
-            Some(id) if same && id == known => Ok(known),
+            Some(id) if is_same_incarnation && id == known => Ok(known),
             Some(_) => Err(RegistrationError::AddressTaken(known)),
         }
     }
@@ -146,8 +147,9 @@ impl NodeTable {
 
     /// Removes the nodes whose leases have expired, and returns them.
     pub(crate) fn expire(&mut self, now: Duration) -> Vec<Peer> {
-        let is_over = |at: Duration| at <= now;
-        let expired = self.entries.extract_if(.., |_, entry| entry.expires.is_some_and(is_over));
+        let has_expired = |at: Duration| at <= now;
+        let expired =
+            self.entries.extract_if(.., |_, entry| entry.expires.is_some_and(has_expired));
         expired.map(|(id, entry)| Peer { id, address: entry.address }).collect()
     }
 
@@ -174,8 +176,8 @@ impl NodeTable {
         let predecessor = before.or(last).unwrap_or(first);
         let mut fingers = Vec::<Id>::new();
         for index in 0..self.id_space.bits() {
-            let begin = self.id_space.finger_start(id, index);
-            let finger = self.entries.range(begin..).next().map_or(first, |(id, _)| *id);
+            let start = self.id_space.finger_start(id, index);
+            let finger = self.entries.range(start..).next().map_or(first, |(id, _)| *id);
             if !fingers.contains(&finger) {
                 fingers.push(finger);
             }

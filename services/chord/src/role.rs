@@ -41,7 +41,7 @@ pub static NODE: Role = Role {
     variables: (NodeSettings::PREFIX, NodeSettings::VARIABLES),
     arguments: &["CHORD_REGISTRY", "CHORD_ADDRESS"],
     address: |environment| {
-        let node_config = NodeConfig::of(environment.read()?)?;
+        let node_config = NodeConfig::new(environment.read()?)?;
         chassis::resolve(&node_config.address, "the node")
     },
     other_addresses: |_| Ok(Vec::new()),
@@ -70,7 +70,7 @@ struct Bootstrap {
 }
 
 /// Determines the identity of this node and its contacts. Returns `None` if the process is stopped
-/// before.
+/// first.
 async fn prepare(
     node_config: &NodeConfig,
     chassis: &Chassis,
@@ -126,8 +126,8 @@ fn ensure_port_is_free(address: SocketAddr) -> anyhow::Result<()> {
 }
 
 async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
-    let node_config = NodeConfig::of(chassis.environment.read()?)?;
-    // A stopped node must still serve requests while it leaves the ring.
+    let node_config = NodeConfig::new(chassis.environment.read()?)?;
+    // A stopping node must still serve requests while it leaves the ring.
     let mut stop = std::mem::take(&mut chassis.shutdown);
     let Some(bootstrap) = prepare(&node_config, &chassis, &mut stop).await? else { return Ok(()) };
     let Bootstrap { me, ring, contacts, create_after, registry } = bootstrap;
@@ -150,8 +150,8 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let driver = drive(id, protocol, service.clone(), receiver, chassis.faults.clone());
     let driver = async {
         tokio::select! {
-            ended = driver => ended,
-            ended = service.keep_registered() => ended,
+            result = driver => result,
+            result = service.keep_registered() => result,
         }
     };
     let peers = |name: &str| name.parse().map(NodeId).ok();

@@ -35,7 +35,7 @@ use crate::id_scheme::RingConfig;
 
 /// Raise this when old nodes cannot understand the messages.
 const VERSION: u32 = 1;
-/// How long a stopped node waits for its successor to take the keys.
+/// How long a stopping node waits for its successor to take the keys.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
 /// How often a node warns that it has not joined yet.
 const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -160,8 +160,8 @@ impl Service {
         }
     }
 
-    /// Renews the lease of the registry until this node leaves. Returns the reason if this node is
-    /// a newcomer that got the id of a member.
+    /// Renews the lease of the registry until this node leaves. Fails if this node is new and was
+    /// assigned the id of an existing member.
     pub(crate) async fn keep_registered(&self) -> anyhow::Result<Infallible> {
         let Some(registry) = &self.0.node.registry else { return std::future::pending().await };
         let renewing = registry.renew(&self.0.node, &self.0.inbox);

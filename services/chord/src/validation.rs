@@ -1,6 +1,6 @@
 //! Validates the messages of other nodes.
 //!
-//! Every id must be on the circle, every key and every address must have its id, and lengths are
+//! Every id must be on the circle, every key and every address must match its id, and lengths are
 //! limited. Whether a message is plausible is for the protocol to decide.
 
 use chord_protocol::{
@@ -18,7 +18,7 @@ const COUNTER_LIMIT: u64 = 1 << 63;
 /// The maximum number of buckets in one comparison.
 const BUCKETS_LIMIT: usize = 1 << 10;
 
-/// The reason why a message is invalid.
+/// The error is the reason why a message is invalid.
 type Validation = Result<(), &'static str>;
 
 fn ensure(is_valid: bool, problem: &'static str) -> Validation {
@@ -39,7 +39,7 @@ fn value(value: &Value) -> Validation {
 }
 
 impl RingConfig {
-    /// Checks a message that has arrived on the link of this node.
+    /// Checks a message that has arrived on the link from the node `from`.
     pub(crate) fn check(&self, from: NodeId, message: &Message) -> Validation {
         ensure(message.from.node() == from, "it names another sender")?;
         self.peer(&message.from)?;
@@ -59,8 +59,8 @@ impl RingConfig {
                 self.peer(&count.origin)?;
                 counter(count.nodes)?;
                 count.total.map_or(Ok(()), counter)?;
-                let id_space = u128::from(self.id_space.last().0) + 1;
-                ensure(count.distance <= id_space, "a distance is longer than the id space")
+                let id_count = u128::from(self.id_space.last().0) + 1;
+                ensure(count.distance <= id_count, "a distance is longer than the id space")
             }
         }
     }
@@ -170,8 +170,8 @@ impl RingConfig {
             Content::Value(value) => item.key.len() + value.len(),
             Content::Tombstone(_) => item.key.len(),
         };
-        let all = items.iter().map(bytes).sum::<usize>();
-        ensure(all <= ITEMS_BYTES || items.len() == 1, "the items are too long")?;
+        let total_bytes = items.iter().map(bytes).sum::<usize>();
+        ensure(total_bytes <= ITEMS_BYTES || items.len() == 1, "the items are too long")?;
         each(items, PAGE_KEYS, |item| {
             self.version(item.id, &item.key, item.version)?;
             match &item.content {
@@ -183,7 +183,7 @@ impl RingConfig {
 
     fn operation(&self, Operation { id, key, action, trace: _ }: &Operation) -> Validation {
         match action {
-            // It has only an id.
+            // A locate needs only an id, so its key may be empty.
             Action::Locate => self.cursor(*id, key),
             Action::Find | Action::Remove => self.item_key(*id, key),
             Action::Save(content) | Action::Overwrite(content) => {

@@ -1,5 +1,5 @@
 //! Converts between the messages of `ensemble.chord.v1` and the types of the protocol. Errors name
-//! the wrong field.
+//! the invalid field.
 
 use std::net::Ipv6Addr;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ pub(crate) fn address(field: &str, text: &str) -> Parsed<Arc<str>> {
     let Some((host, port)) = text.rsplit_once(':') else {
         return invalid("is not a host and port, such as 127.0.0.1:5001");
     };
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_valid_host = match inner {
         Some(inner) => inner.parse::<Ipv6Addr>().is_ok(),
-        None => !host.is_empty() && host.bytes().all(plain),
+        None => !host.is_empty() && host.bytes().all(is_host_byte),
     };
     match port.parse::<u16>() {
         _ if !is_valid_host => invalid("has a missing or malformed host"),

@@ -1,5 +1,5 @@
-//! What `ensemble test chord` does: clients save keys, and find them again. In the end all saved
-//! keys have to be there.
+//! What `ensemble test chord` does: clients save keys, and find them again. The final reads must
+//! find all saved keys.
 
 mod bugs;
 
@@ -81,22 +81,24 @@ async fn find(ring: &client::Client, run: &str, key: &str) -> Result<Value, Erro
     Ok(json!({ "found": value.map(|value| String::from_utf8_lossy(&value).into_owned()) }))
 }
 
-/// Reads all saved keys, and those that are missing again while the ring repairs itself.
+/// Reads all saved keys. Retries the missing ones while the ring repairs itself.
 async fn read_saved(client: Client) -> Result<(), Failure> {
     let ring = connect(&client)?;
-    let until = Instant::now() + REPAIR_TIMEOUT;
+    let deadline = Instant::now() + REPAIR_TIMEOUT;
     let history = client.history();
     let mut keys: Vec<_> = history.succeeded("save").map(|(_, call, _)| key(call)).collect();
     while !keys.is_empty() {
-        let is_last = until <= Instant::now();
+        let is_last_attempt = deadline <= Instant::now();
         let mut missing = Vec::new();
         for key in keys {
             let found = find(&ring, client.run(), key).await;
             match found {
-                Ok(found) if is_last || found["found"].is_string() => {
+                Ok(found) if is_last_attempt || found["found"].is_string() => {
                     client.begin("read", json!({ "key": key })).succeeded(found);
                 }
-                Err(error) if is_last => client.begin("read", json!({ "key": key })).failed(error),
+                Err(error) if is_last_attempt => {
+                    client.begin("read", json!({ "key": key })).failed(error)
+                }
                 Ok(_) | Err(_) => missing.push(key),
             }
         }

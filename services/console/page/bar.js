@@ -49,8 +49,8 @@ export class Bar {
     const content = history.saved();
     if (content === null) return;
     const url = URL.createObjectURL(new Blob([content], { type: "application/json" }));
-    const day = new Date(history.shown.to).toISOString().slice(0, 19).replaceAll(":", "-");
-    element("a", { href: url, download: `ensemble-${day}.json` }).click();
+    const timestamp = new Date(history.shown.to).toISOString().slice(0, 19).replaceAll(":", "-");
+    element("a", { href: url, download: `ensemble-${timestamp}.json` }).click();
     setTimeout(() => URL.revokeObjectURL(url), 10_000);
   }
 
@@ -72,14 +72,14 @@ export class Bar {
     set(link, { "aria-current": active ? "page" : null, "data-alarm": alarm });
   }
 
-  update(app, seen) {
+  update(app, systems) {
     const name = app.view?.name;
     const failed = [...app.state.guarantees.values()].filter(
       (each) => each.passed === false,
     ).length;
     const tabs = [
       ["overview", "Overview"],
-      ...seen.map((each) => [each, title(each)]),
+      ...systems.map((each) => [each, title(each)]),
       ["traces", "Traces"],
       ["guarantees", "Guarantees"],
     ];
@@ -155,12 +155,12 @@ export class Bar {
     const advances = live && this.last.state === "live";
     const at = advances ? history.now() : live ? (recording?.to ?? 0) : history.at;
     if (recording) {
-      const part =
+      const fraction =
         !live && recording.to > recording.from
           ? (at - recording.from) / (recording.to - recording.from)
           : 1;
       if (document.activeElement !== this.range || !this.range.matches(":active")) {
-        this.range.value = String(Math.round(part * 1000));
+        this.range.value = String(Math.round(fraction * 1000));
       }
       set(this.range, { "aria-valuetext": clock(at) });
     }
@@ -170,11 +170,11 @@ export class Bar {
       byId("moment"),
       recording ? `${clock(at)}${ago > 500 ? ` · ${age(ago)} back` : ""}` : "–",
     );
-    const picture = history.mode === "paused" ? "play" : "pause";
-    if (this.last.picture !== picture) {
-      this.last.picture = picture;
-      byId("play").replaceChildren(icon(picture));
-      const label = picture === "play" ? "Play" : "Pause";
+    const iconName = history.mode === "paused" ? "play" : "pause";
+    if (this.last.iconName !== iconName) {
+      this.last.iconName = iconName;
+      byId("play").replaceChildren(icon(iconName));
+      const label = iconName === "play" ? "Play" : "Pause";
       set(byId("play"), { "aria-label": label, title: label });
     }
     byId("go-live").hidden = live;

@@ -31,7 +31,7 @@ export class Commands {
     });
     this.button = element("button#run.primary", { type: "submit" }, "Run");
     this.output = element("pre#command-output", { role: "status", tabindex: "0" });
-    this.after = element("p.soft.numbers");
+    this.footer = element("p.soft.numbers");
     this.element = element(
       "form",
       {
@@ -61,7 +61,7 @@ export class Commands {
         ),
       ),
       this.output,
-      this.after,
+      this.footer,
     );
     this.show();
   }
@@ -77,7 +77,7 @@ export class Commands {
     this.inputs = list(command.arguments).map((each) => new Input(record(each)));
     this.fields.replaceChildren(...this.inputs.map((each) => each.element));
     this.output.replaceChildren();
-    setText(this.after, "");
+    setText(this.footer, "");
     this.fill();
   }
 
@@ -86,8 +86,8 @@ export class Commands {
     const options = this.inputs.filter((each) => each.option);
     const rest = this.inputs.filter((each) => !each.option).flatMap((each) => each.words());
     // Arguments after `--` are never parsed as options.
-    const guarded = rest.some((word) => word.startsWith("-")) ? ["--", ...rest] : rest;
-    return [...list(command.path), ...options.flatMap((each) => each.words()), ...guarded];
+    const positionals = rest.some((word) => word.startsWith("-")) ? ["--", ...rest] : rest;
+    return [...list(command.path), ...options.flatMap((each) => each.words()), ...positionals];
   }
 
   /** Updates the command line from the form. */
@@ -105,7 +105,7 @@ export class Commands {
       return;
     }
     this.output.replaceChildren();
-    setText(this.after, "");
+    setText(this.footer, "");
     this.running = new AbortController();
     setText(this.button, "Cancel");
     try {
@@ -127,10 +127,10 @@ export class Commands {
     if (typeof output.progress === "string") this.print(output.progress, "soft");
     if (!output.done) return;
     const { took_us, trace_id } = record(output.done);
-    this.after.replaceChildren(`took ${span(took_us)} `);
+    this.footer.replaceChildren(`took ${span(took_us)} `);
     if (text(trace_id)) {
       const href = `#/traces/${encodeURIComponent(trace_id)}`;
-      this.after.append(element("a", { href, "data-trace": trace_id }, "Show the trace"));
+      this.footer.append(element("a", { href, "data-trace": trace_id }, "Show the trace"));
     }
   }
 
@@ -150,7 +150,7 @@ class Input {
   constructor(argument) {
     this.kind = text(argument.kind);
     this.option = text(argument.option);
-    this.total = argument.total === true;
+    this.many = argument.many === true;
     const label = this.option || text(argument.name).toUpperCase();
     this.input = this.create(argument);
     this.element = field(label, this.input);
@@ -182,7 +182,7 @@ class Input {
     if (this.kind === "flag") return this.input.checked ? [this.option] : [];
     const value = this.input.files ? this.input.files[0]?.name : this.input.value;
     if (!value) return [];
-    const values = this.total && !this.option ? value.split(/\s+/).filter(Boolean) : [value];
+    const values = this.many && !this.option ? value.split(/\s+/).filter(Boolean) : [value];
     return this.option ? [this.option, ...values] : values;
   }
 

@@ -33,7 +33,7 @@ function build(create, selector, rest) {
 export const element = (selector, ...rest) =>
   build((tag) => document.createElement(tag), selector, rest);
 
-/** Creates an SVG element, with the same parameters. */
+/** Creates an SVG element, with the parameters of `element`. */
 export const svg = (selector, ...rest) =>
   build((tag) => document.createElementNS(SVG, tag), selector, rest);
 
@@ -139,7 +139,7 @@ const ruler = element("div", {
   style: { position: "absolute", width: "1rem", visibility: "hidden" },
 });
 let rem = null;
-const watching = new ResizeObserver((changed) => {
+const observer = new ResizeObserver((changed) => {
   for (const { target } of changed) {
     if (target === ruler) rem = null;
     else widths.set(target, target.clientWidth);
@@ -148,7 +148,7 @@ const watching = new ResizeObserver((changed) => {
   window.dispatchEvent(new Event("resize"));
 });
 document.body.append(ruler);
-watching.observe(ruler);
+observer.observe(ruler);
 
 /** The size of 1rem in px. Layouts use it, so that they scale with the font size. */
 export function unit() {
@@ -159,7 +159,7 @@ export function unit() {
 /** The inner width of an element in whole px. */
 export function widthOf(target) {
   if (!widths.has(target)) {
-    watching.observe(target);
+    observer.observe(target);
     widths.set(target, target.clientWidth);
   }
   return widths.get(target);

@@ -9,7 +9,7 @@ import { list, record, text } from "./values.js";
 const part = (name) => byId(`fault-${name}`);
 const value = (name) => Number(part(name).value);
 
-/** What the form of each fault requests. */
+/** Reads the request fields of each fault from its form. */
 const REQUESTS = {
   suspend: () => ({ for_ms: Math.round(value("seconds") * 1000) }),
   crash: () => ({}),
@@ -32,7 +32,7 @@ export class FaultMenu {
       part("confirm").hidden = true;
       const { fault } = event.target.parentNode.dataset;
       const request = { fault, ...REQUESTS[fault]() };
-      if (request.peers?.length === 0) this.report("Choose at least one peer.", "error");
+      if (request.peers?.length === 0) this.showResult("Choose at least one peer.", "error");
       else this.send(request);
     };
     part("crash").onclick = () => {
@@ -46,22 +46,22 @@ export class FaultMenu {
 
   async send(body) {
     const node = this.key;
-    this.report("…");
+    this.showResult("…");
     try {
       await postJson("/faults", { node, ...body });
       if (body.fault === "heal") this.names = null;
-      this.report(
+      this.showResult(
         body.fault === "heal"
           ? `All faults of ${node} are healed.`
           : `Done: ${body.fault} ${node}.`,
         "done",
       );
     } catch (error) {
-      this.report(error.message, "error");
+      this.showResult(error.message, "error");
     }
   }
 
-  report(text, kind = "soft") {
+  showResult(text, kind = "soft") {
     part("result").className = kind;
     setText(part("result"), text);
   }
@@ -69,7 +69,7 @@ export class FaultMenu {
   update(app, node, now) {
     if (this.key !== node.key) {
       this.key = node.key;
-      this.report("");
+      this.showResult("");
       this.names = null;
     }
     const faults = activeFaults(node, now);

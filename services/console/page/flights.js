@@ -43,15 +43,19 @@ export class Flights {
   step(time) {
     const isReduced = reduced();
     for (const flight of this.all) {
-      const part = (time - flight.start) / flight.lasts;
-      if (part < 0) continue;
-      if (part >= 1 || !flight.dot.isConnected) {
+      const progress = (time - flight.start) / flight.lasts;
+      if (progress < 0) continue;
+      if (progress >= 1 || !flight.dot.isConnected) {
         flight.dot.remove();
         this.all.delete(flight);
-        if (part >= 1) flight.done?.();
+        if (progress >= 1) flight.done?.();
         continue;
       }
-      const eased = isReduced ? 0.72 : part < 0.5 ? 2 * part * part : 1 - (2 - 2 * part) ** 2 / 2;
+      const eased = isReduced
+        ? 0.72
+        : progress < 0.5
+          ? 2 * progress * progress
+          : 1 - (2 - 2 * progress) ** 2 / 2;
       const x = flight.from.x + (flight.to.x - flight.from.x) * eased;
       const y = flight.from.y + (flight.to.y - flight.from.y) * eased;
       flight.dot.setAttribute("transform", `translate(${x.toFixed(1)} ${y.toFixed(1)})`);

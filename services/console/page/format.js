@@ -52,12 +52,12 @@ export function some(value, word) {
 
 /** Bytes in binary units. */
 export function bytes(value) {
-  let left = number(value);
+  let size = number(value);
   for (const unit of ["B", "KiB", "MiB", "GiB"]) {
-    if (left < 1024) return `${unit === "B" ? left : left.toFixed(1)} ${unit}`;
-    left /= 1024;
+    if (size < 1024) return `${unit === "B" ? size : size.toFixed(1)} ${unit}`;
+    size /= 1024;
   }
-  return `${count(left)} TiB`;
+  return `${count(size)} TiB`;
 }
 
 /** Shortens a name in the middle, because ids near 2^64 differ at their ends. */

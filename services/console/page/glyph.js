@@ -78,15 +78,15 @@ export class NodeGlyph {
   /** Updates the drawing only if the node or its marks changed. */
   update(node, now, chosen, { role = roleOf(node), detail = "" } = {}) {
     const faults = activeFaults(node, now);
-    const marked = faults.map(([, text]) => text).join("; ");
+    const faultText = faults.map(([, text]) => text).join("; ");
     const same =
       this.shown === node &&
-      this.marked === marked &&
+      this.faultText === faultText &&
       this.chosen === chosen &&
       this.roleText === role &&
       this.detailText === detail;
     if (same) return;
-    Object.assign(this, { shown: node, marked, chosen, roleText: role, detailText: detail });
+    Object.assign(this, { shown: node, faultText, chosen, roleText: role, detailText: detail });
     setText(this.name, short(node.name, 8));
     set(this.name, { "data-long": [...node.name].length > 3 ? "" : null });
     setText(this.role, short(words(role), 16));
@@ -96,7 +96,7 @@ export class NodeGlyph {
       faults.length > 1 ? `${faults.length} faults` : truncate(faults[0]?.[1] ?? "", 24),
     );
     const name = `${node.system} ${node.name}`;
-    const facts = [name, words(role), HEALTH[node.health], node.address, marked].filter(Boolean);
+    const facts = [name, words(role), HEALTH[node.health], node.address, faultText].filter(Boolean);
     set(this.node, {
       "data-health": node.health,
       "data-role": role,
@@ -125,13 +125,13 @@ export function walk(root, glyphs) {
       ArrowDown: [0, 1],
     };
     const direction = directions[event.key];
-    const here = [...glyphs()].find((glyph) => glyph.node === document.activeElement);
-    if (!direction || !here || !here.spot) return;
+    const focused = [...glyphs()].find((glyph) => glyph.node === document.activeElement);
+    if (!direction || !focused || !focused.spot) return;
     event.preventDefault();
     let [best, minCost] = [null, Infinity];
     for (const glyph of glyphs()) {
-      if (glyph === here || !glyph.spot) continue;
-      const [dx, dy] = [glyph.spot.x - here.spot.x, glyph.spot.y - here.spot.y];
+      if (glyph === focused || !glyph.spot) continue;
+      const [dx, dy] = [glyph.spot.x - focused.spot.x, glyph.spot.y - focused.spot.y];
       const along = dx * direction[0] + dy * direction[1];
       const across = Math.abs(dx * direction[1]) + Math.abs(dy * direction[0]);
       if (along <= 1) continue;

@@ -39,8 +39,8 @@ export class History {
    */
   follow(Observer) {
     if (!this.followers.has(Observer)) {
-      const past = this.file ? this.observed(Observer, this.file.recording) : null;
-      this.followers.set(Observer, { live: this.observed(Observer, this.recording), past });
+      const past = this.file ? this.replay(Observer, this.file.recording) : null;
+      this.followers.set(Observer, { live: this.replay(Observer, this.recording), past });
     }
     const { live, past } = this.followers.get(Observer);
     return this.mode === "live" || past === null ? live : past;
@@ -84,12 +84,12 @@ export class History {
     const from = Math.max(number(this.live.oldest, start), start - BACKFILL_MS);
     if (start - from < 1000) return;
     try {
-      const seen = record(
+      const past = record(
         await fetchJson(`/history?from=${Math.floor(from)}&to=${Math.floor(start)}`),
       );
-      this.recording = this.recording.after({ at: from, ...record(seen.snapshot) }, seen.frames);
+      this.recording = this.recording.after({ at: from, ...record(past.snapshot) }, past.frames);
       for (const [Observer, follower] of this.followers)
-        follower.live = this.observed(Observer, this.recording);
+        follower.live = this.replay(Observer, this.recording);
       // Adds earlier events and actions to the live page.
       const before = this.recording.stateAt(start - 1);
       this.live = {
@@ -103,7 +103,7 @@ export class History {
     }
   }
 
-  observed(Observer, recording) {
+  replay(Observer, recording) {
     const observer = new Observer();
     if (!recording) return observer;
     let state = recording.checkpoints[0];
@@ -171,7 +171,7 @@ export class History {
     this.file = { name, recording };
     this.mode = "paused";
     for (const [Observer, follower] of this.followers)
-      follower.past = this.observed(Observer, recording);
+      follower.past = this.replay(Observer, recording);
     this.seek(recording.from);
   }
 }

@@ -15,9 +15,9 @@ export function rows(total, max, width, stepX, stepY, top) {
   const places = [];
   const lines = Math.ceil(total / max);
   for (let line = 0; line < lines; line += 1) {
-    const here = Math.min(max, Math.ceil((total - places.length) / (lines - line)));
-    for (let at = 0; at < here; at += 1) {
-      places.push({ x: width / 2 + (at - (here - 1) / 2) * stepX, y: top + line * stepY });
+    const count = Math.min(max, Math.ceil((total - places.length) / (lines - line)));
+    for (let at = 0; at < count; at += 1) {
+      places.push({ x: width / 2 + (at - (count - 1) / 2) * stepX, y: top + line * stepY });
     }
   }
   return places;
@@ -26,27 +26,27 @@ export function rows(total, max, width, stepX, stepY, top) {
 /** The layout of one group: its size and the positions of its nodes. */
 function groupOf(system, nodes, unit, widest) {
   const step = unit * 6.2;
-  const high = unit * 6.4;
+  const rowHeight = unit * 6.4;
   const top = unit * 4.9;
   const places = new Map();
   const fit = Math.max(2, Math.floor((widest - unit) / step));
   let [width, height] = [0, 0];
-  // The registry is not a member of the ring, so that it is drawn in the middle.
+  // The registry is not a member of the ring, so it is drawn in the middle.
   const isRegistry = (node) => node.role.endsWith("registry");
-  const apart = nodes.filter(isRegistry);
-  const around = apart.length === 1 ? nodes.filter((node) => !isRegistry(node)) : nodes;
-  const ringRadius = Math.max(unit * 5.4, (around.length * step) / (2 * Math.PI));
+  const registries = nodes.filter(isRegistry);
+  const members = registries.length === 1 ? nodes.filter((node) => !isRegistry(node)) : nodes;
+  const ringRadius = Math.max(unit * 5.4, (members.length * step) / (2 * Math.PI));
   const layers = [0, 1, 2].map((each) => nodes.filter((node) => layerOf(node) === each));
   if (layers[0].length === 1 && layers[1].length > 0 && nodes.length <= 20) {
     const max = Math.min(fit, Math.max(...layers.map((layer) => layer.length)));
     width = Math.max(2, max) * step + unit;
     let y = top;
     for (const layer of layers.filter((each) => each.length > 0)) {
-      const spots = rows(layer.length, max, width, step, high, y);
+      const spots = rows(layer.length, max, width, step, rowHeight, y);
       layer.forEach((node, index) => places.set(node.key, spots[index]));
-      y = spots.at(-1).y + high;
+      y = spots.at(-1).y + rowHeight;
     }
-    height = y - high + unit * 3.6;
+    height = y - rowHeight + unit * 3.6;
   } else if (
     nodes.length >= 3 &&
     nodes.length <= 12 &&
@@ -54,11 +54,11 @@ function groupOf(system, nodes, unit, widest) {
   ) {
     width = (ringRadius + step / 2) * 2 + unit;
     height = top + ringRadius * 2 + unit * 3.6;
-    if (around !== nodes) {
-      places.set(apart[0].key, { x: width / 2, y: top + ringRadius - unit * 0.6 });
+    if (members !== nodes) {
+      places.set(registries[0].key, { x: width / 2, y: top + ringRadius - unit * 0.6 });
     }
-    around.forEach((node, index) => {
-      const angle = (index / around.length) * 2 * Math.PI - Math.PI / 2;
+    members.forEach((node, index) => {
+      const angle = (index / members.length) * 2 * Math.PI - Math.PI / 2;
       places.set(node.key, {
         x: width / 2 + Math.cos(angle) * ringRadius,
         y: top + ringRadius + Math.sin(angle) * ringRadius,
@@ -67,7 +67,7 @@ function groupOf(system, nodes, unit, widest) {
   } else {
     const max = Math.min(fit, Math.max(2, Math.ceil(Math.sqrt(nodes.length * 1.8))));
     width = Math.max(2, Math.min(max, nodes.length)) * step + unit;
-    const spots = rows(nodes.length, max, width, step, high, top);
+    const spots = rows(nodes.length, max, width, step, rowHeight, top);
     nodes.forEach((node, index) => places.set(node.key, spots[index]));
     height = spots.at(-1).y + unit * 3.6;
   }
@@ -76,17 +76,17 @@ function groupOf(system, nodes, unit, widest) {
 
 /** Wraps boxes into lines. Sets the x and y of each, and returns the total size. */
 function flow(boxes, width, gap, left, top) {
-  let [x, y, tall, wide] = [left, top, 0, 0];
+  let [x, y, lineHeight, totalWidth] = [left, top, 0, 0];
   for (const box of boxes) {
     if (x > left && x + box.width > width - left + 0.5) {
-      [x, y, tall] = [left, y + tall + gap, 0];
+      [x, y, lineHeight] = [left, y + lineHeight + gap, 0];
     }
     [box.x, box.y] = [x, y];
     x += box.width + gap;
-    wide = Math.max(wide, x - gap + left);
-    tall = Math.max(tall, box.height);
+    totalWidth = Math.max(totalWidth, x - gap + left);
+    lineHeight = Math.max(lineHeight, box.height);
   }
-  return { width: wide, height: y + tall };
+  return { width: totalWidth, height: y + lineHeight };
 }
 
 /** The overview: boxes of hosts, groups of systems in them, and a position for every node. */
@@ -130,11 +130,11 @@ function stretch(hostBoxes, width, gap) {
     const used =
       line.reduce((sum, hostBox) => sum + hostBox.width, 0) + (line.length - 1) * gap * 1.4;
     const extra = Math.max(0, width - used) / line.length;
-    const high = Math.max(...line.map((hostBox) => hostBox.height));
+    const rowHeight = Math.max(...line.map((hostBox) => hostBox.height));
     line.forEach((hostBox, index) => {
       hostBox.x += extra * index;
       hostBox.width += extra;
-      hostBox.height = high;
+      hostBox.height = rowHeight;
       const tops = Map.groupBy(hostBox.groups, (group) => group.y);
       for (const row of tops.values()) {
         const each =
@@ -151,7 +151,7 @@ function stretch(hostBoxes, width, gap) {
       }
       if (tops.size === 1) {
         for (const group of hostBox.groups) {
-          const spare = high - gap - group.y;
+          const spare = rowHeight - gap - group.y;
           for (const spot of group.places.values()) spot.y += Math.max(0, spare - group.height) / 2;
           group.height = Math.max(group.height, spare);
         }

@@ -58,8 +58,11 @@ export class Links {
     set(shape.mark, { transform: `translate(${x} ${y}) scale(${unit() / 15})` });
     // The label stands beside its line and nearer to the lower end, because names are written under
     // nodes.
-    const part = Math.abs(a.y - b.y) < unit() ? 0.5 : a.y < b.y ? 0.62 : 0.38;
-    set(shape.rate, { x: a.x + (b.x - a.x) * part, y: a.y + (b.y - a.y) * part - unit() * 0.45 });
+    const fraction = Math.abs(a.y - b.y) < unit() ? 0.5 : a.y < b.y ? 0.62 : 0.38;
+    set(shape.rate, {
+      x: a.x + (b.x - a.x) * fraction,
+      y: a.y + (b.y - a.y) * fraction - unit() * 0.45,
+    });
     setText(shape.rate, rate > 0 && !dead ? `${count(rate)}/s` : "");
     const label = describe(shape, partitioned, dead);
     setText(shape.title, label);

@@ -26,7 +26,7 @@ export function login(done) {
     }
   }
 
-  /** Logs in with the token from the address of the page, and removes it from there. */
+  /** Logs in with the token in the page's URL, and removes it from the URL. */
   async function takeFromAddress() {
     const found = /^#token=(.+)$/.exec(location.hash);
     if (!found) return;

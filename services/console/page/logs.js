@@ -99,7 +99,7 @@ export class LogView {
     this.app.draw(false);
   }
 
-  /** Shows the lines up to a moment, and keeps the end in view if it was. */
+  /** Shows the lines up to a moment, and stays scrolled to the bottom if it was there. */
   show(moment) {
     if (this.moment === moment) return;
     this.moment = moment;

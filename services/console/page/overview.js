@@ -137,14 +137,14 @@ export class OverviewView {
         " lists the systems. Several can run together.",
       ),
     );
-    this.whole = element("div.stack", this.overview.element, legend(), this.feed.element);
-    this.element = page("Overview", this.summary, this.empty, this.whole);
+    this.content = element("div.stack", this.overview.element, legend(), this.feed.element);
+    this.element = page("Overview", this.summary, this.empty, this.content);
   }
 
   update(app) {
     const nodes = [...app.state.nodes.values()];
     this.empty.hidden = nodes.length > 0 || app.state.at === 0;
-    this.whole.hidden = nodes.length === 0;
+    this.content.hidden = nodes.length === 0;
     const serving = nodes.filter((each) => each.health === "serving").length;
     const hosts = new Set(nodes.map((each) => each.host)).size;
     const faulty = nodes.filter((each) => Object.keys(each.faults).length > 0).length;

@@ -67,7 +67,7 @@ export class Panel {
       part("started"),
       node.started === null ? "start unknown" : `running for ${age(now - node.started)}`,
     );
-    setText(part("traffic"), sends(node.traffic));
+    setText(part("traffic"), describeTraffic(node.traffic));
     const query = new URLSearchParams({ service: node.role, node: node.name });
     set(part("traces"), { href: `#/traces/?${query}` });
     this.faultMenu.update(app, node, now);
@@ -85,7 +85,7 @@ export class Panel {
 }
 
 /** The traffic of a node by peer. */
-function sends(traffic) {
+function describeTraffic(traffic) {
   const peers = Object.entries(traffic)
     .filter(([, rate]) => number(rate) > 0)
     .sort(([a], [b]) => byName(a, b));

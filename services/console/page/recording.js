@@ -15,15 +15,15 @@ const weight = (frame) => 1 + list(frame.nodes).length + list(frame.events).leng
 
 /** Converts a later snapshot to a frame, because a recording has only one snapshot. */
 export function asFrame(state, snapshot) {
-  const given = record(snapshot);
-  const keys = new Set(list(given.nodes).map((each) => record(each).key));
+  const parsed = record(snapshot);
+  const keys = new Set(list(parsed.nodes).map((each) => record(each).key));
   return {
-    at: given.at,
+    at: parsed.at,
     number: state.number,
-    nodes: list(given.nodes),
+    nodes: list(parsed.nodes),
     gone: [...state.nodes.keys()].filter((key) => !keys.has(key)),
-    guarantees: list(given.guarantees),
-    spans: given.spans,
+    guarantees: list(parsed.guarantees),
+    spans: parsed.spans,
   };
 }
 
@@ -57,8 +57,8 @@ export class Recording {
   record(frame) {
     this.frames.push(record(frame));
     this.weight += weight(this.frames.at(-1));
-    const length = this.to - number(this.frames[0].at);
-    if (this.weight > WEIGHT_LIMIT || length > RETENTION_MS + 30_000) this.trim();
+    const duration = this.to - number(this.frames[0].at);
+    if (this.weight > WEIGHT_LIMIT || duration > RETENTION_MS + 30_000) this.trim();
   }
 
   trim() {
@@ -77,11 +77,11 @@ export class Recording {
   /** Returns this recording with earlier history before it. */
   after(snapshot, frames) {
     const isEarlier = (frame) => number(record(frame).at) < this.from;
-    const whole = new Recording(snapshot, list(frames).filter(isEarlier));
-    if (whole.from >= this.from) return this;
-    whole.record(asFrame(whole.stateAt(Infinity), snapshotOf(this.checkpoints[0])));
-    for (const frame of this.frames) whole.record(frame);
-    return whole;
+    const merged = new Recording(snapshot, list(frames).filter(isEarlier));
+    if (merged.from >= this.from) return this;
+    merged.record(asFrame(merged.stateAt(Infinity), snapshotOf(this.checkpoints[0])));
+    for (const frame of this.frames) merged.record(frame);
+    return merged;
   }
 
   /** The number of frames at or before a time. */
@@ -98,8 +98,8 @@ export class Recording {
   /** The state at a time, replayed from the last stored state before it. */
   stateAt(at) {
     const count = this.countAt(at);
-    const whole = Math.floor(count / CHECKPOINT_INTERVAL);
-    for (let checkpoint = this.checkpoints.length; checkpoint <= whole; checkpoint += 1) {
+    const nearest = Math.floor(count / CHECKPOINT_INTERVAL);
+    for (let checkpoint = this.checkpoints.length; checkpoint <= nearest; checkpoint += 1) {
       let state = this.checkpoints[checkpoint - 1];
       for (const frame of this.frames.slice(
         (checkpoint - 1) * CHECKPOINT_INTERVAL,
@@ -109,8 +109,8 @@ export class Recording {
       }
       this.checkpoints.push(state);
     }
-    let state = this.checkpoints[whole];
-    for (const frame of this.frames.slice(whole * CHECKPOINT_INTERVAL, count))
+    let state = this.checkpoints[nearest];
+    for (const frame of this.frames.slice(nearest * CHECKPOINT_INTERVAL, count))
       state = applyFrame(state, frame);
     return state;
   }
@@ -130,19 +130,19 @@ export class Recording {
 
 /** Parses a saved recording; throws an Error that explains what is invalid. */
 export function parseRecording(content) {
-  let given;
+  let parsed;
   try {
-    given = JSON.parse(content);
+    parsed = JSON.parse(content);
   } catch (error) {
     throw new Error(`The file is not JSON (${error.message}). Choose a file that this page saved.`);
   }
-  const whole = record(given);
-  const snapshot = record(whole.snapshot);
+  const file = record(parsed);
+  const snapshot = record(file.snapshot);
   const missing = !Array.isArray(snapshot.nodes)
     ? "snapshot.nodes"
     : typeof snapshot.at !== "number"
       ? "snapshot.at"
-      : !Array.isArray(whole.frames)
+      : !Array.isArray(file.frames)
         ? "frames"
         : null;
   if (missing !== null) {
@@ -150,13 +150,13 @@ export function parseRecording(content) {
       `The file is not a saved history: it has no ${missing}. Choose a file that this page saved.`,
     );
   }
-  if (whole.version !== VERSION) {
+  if (file.version !== VERSION) {
     throw new Error(
-      `The file has version ${number(whole.version)}, but this page reads version ${VERSION}. Open it with the console that saved it.`,
+      `The file has version ${number(file.version)}, but this page reads version ${VERSION}. Open it with the console that saved it.`,
     );
   }
   let last = -Infinity;
-  for (const [index, frame] of whole.frames.entries()) {
+  for (const [index, frame] of file.frames.entries()) {
     const at = record(frame).at;
     if (typeof at !== "number" || at < last) {
       throw new Error(
@@ -165,5 +165,5 @@ export function parseRecording(content) {
     }
     last = at;
   }
-  return new Recording(snapshot, whole.frames);
+  return new Recording(snapshot, file.frames);
 }

@@ -49,7 +49,7 @@ export function tree(rawSpans) {
   return ordered;
 }
 
-/** The time range of the spans: its start in ms and its length in µs. */
+/** The time range of the spans: its start in ms and its duration in µs. */
 export function extent(spans) {
   let [from, to] = [Infinity, -Infinity];
   for (const span of spans) {
@@ -77,16 +77,16 @@ export function path(spans, state) {
   const { from } = extent(spans);
   const steps = [];
   for (const span of spans) {
-    const here = at.get(span.id);
-    if (here === null) continue;
-    let above = span.parent;
+    const node = at.get(span.id);
+    if (node === null) continue;
+    let ancestor = span.parent;
     let guard = 0;
-    while (above && byId.has(above) && at.get(above) === null && guard < 100) {
-      above = byId.get(above).parent;
+    while (ancestor && byId.has(ancestor) && at.get(ancestor) === null && guard < 100) {
+      ancestor = byId.get(ancestor).parent;
       guard += 1;
     }
-    const before = above ? (at.get(above) ?? null) : null;
-    if (before !== here) steps.push([before, here, span.start - from, span.depth]);
+    const before = ancestor ? (at.get(ancestor) ?? null) : null;
+    if (before !== node) steps.push([before, node, span.start - from, span.depth]);
   }
   return steps.sort((a, b) => a[2] - b[2]);
 }

@@ -126,7 +126,7 @@ export function applyFrame(state, raw) {
     next.events = [...state.events, ...events].slice(-EVENTS_LIMIT);
   }
   if (list(given.actions).length > 0) {
-    const done = list(given.actions)
+    const actions = list(given.actions)
       .map(record)
       .map((action) => ({
         at: number(action.at, next.at),
@@ -136,7 +136,7 @@ export function applyFrame(state, raw) {
         system: text(action.system),
         response: record(action.response),
       }));
-    next.actions = [...state.actions, ...done].slice(-ACTIONS_LIMIT);
+    next.actions = [...state.actions, ...actions].slice(-ACTIONS_LIMIT);
   }
   if (given.logs) next.logs = new Map([...state.logs, ...newest(given.logs)]);
   if (given.spans) next.stats = record(given.spans);
@@ -194,12 +194,12 @@ export function activeFaults(each, now) {
 
 /** Whether a partition at either node blocks the link between them. */
 export function isPartitioned(one, other) {
-  const by = (from, to) =>
+  const blocks = (from, to) =>
     list(from.faults.partitions).some((each) => {
       const peers = list(record(each).peers).map((peer) => text(peer));
       return peers.includes(to.name) || peers.includes(to.key);
     });
-  return by(one, other) || by(other, one);
+  return blocks(one, other) || blocks(other, one);
 }
 
 /**

@@ -1,5 +1,5 @@
 // Reads the live stream `/events`, reconnects with backoff, and tracks the time since the last
-// event. An idle console sends `alive` events, so that a silent connection is a dead one.
+// event. An idle console sends `alive` events, so silence means a dead connection.
 
 import { fetchJson } from "./http.js";
 

@@ -25,23 +25,23 @@ export class SystemView {
     this.guarantees = new Guarantees();
     this.feed = new Feed({ heading: "Events", max: 12, id: `${system}-feed` });
     this.empty = noNodes(title(system), `ensemble up ${system}`);
-    this.whole = element(
+    this.content = element(
       "div.stack",
       this.drawn,
       this.table.element,
       element("div.halves", this.commands, this.guarantees.element),
       this.feed.element,
     );
-    this.element = page(truncate(title(system), 60), this.about, this.empty, this.whole);
+    this.element = page(truncate(title(system), 60), this.about, this.empty, this.content);
     this.load();
   }
 
   /** Loads the system's definition and its drawing. */
   async load() {
-    let known;
+    let definition;
     try {
-      known = record((await systems()).get(this.system));
-      const script = text(known.script);
+      definition = record((await systems()).get(this.system));
+      const script = text(definition.script);
       if (script) {
         const { Drawing } = await import(`/panel/${this.system}/${script}`);
         this.drawing = new Drawing(this.app);
@@ -52,10 +52,10 @@ export class SystemView {
       if (!this.closed) setTimeout(() => this.load(), RETRY_MS);
       return;
     }
-    setText(this.about, text(record(known).about));
-    const commands = list(record(known).commands);
+    setText(this.about, text(record(definition).about));
+    const commands = list(record(definition).commands);
     if (commands.length > 0) {
-      this.form = new Commands(this.app, this.system, commands, list(known.examples));
+      this.form = new Commands(this.app, this.system, commands, list(definition.examples));
       this.commands.append(this.form.element);
     }
     this.app.draw(true);
@@ -64,7 +64,7 @@ export class SystemView {
   update(app, jumped) {
     const nodes = nodesOf(app.state, this.system);
     this.empty.hidden = nodes.length > 0;
-    this.whole.hidden = nodes.length === 0;
+    this.content.hidden = nodes.length === 0;
     this.drawing?.update(app, jumped);
     this.table.update(nodes);
     this.guarantees.update(app, (each) => each.system === this.system);
@@ -98,7 +98,7 @@ class Table {
 
   update(nodes) {
     const names = new Set(
-      nodes.flatMap((node) => Object.keys(record(node.view)).filter(plain(node))),
+      nodes.flatMap((node) => Object.keys(record(node.view)).filter(isScalar(node))),
     );
     const columns = [...names].slice(0, COLUMNS_LIMIT);
     if (columns.join() !== this.columns?.join()) {
@@ -127,7 +127,7 @@ class Table {
 }
 
 /** Whether a field of a view fits into a table cell. */
-const plain = (node) => (name) => {
+const isScalar = (node) => (name) => {
   const value = node.view[name];
   return value === null || typeof value !== "object";
 };

@@ -70,13 +70,13 @@ export class TracesView {
         this.typing = setTimeout(() => this.load(), 250);
       });
     }
-    this.whole = element("div.stack", filter, this.errorText, this.empty, rows, this.stats);
+    this.listView = element("div.stack", filter, this.errorText, this.empty, rows, this.stats);
     this.waterfall = new Waterfall(app);
     this.lead = lead(
       "How each request moved through the processes. ",
       "A span is the work of one process for the request.",
     );
-    this.element = page("Traces", this.lead, this.whole, this.waterfall.element);
+    this.element = page("Traces", this.lead, this.listView, this.waterfall.element);
     this.heading = this.element.firstElementChild;
     this.services = new Set();
     this.timer = setInterval(() => {
@@ -87,7 +87,7 @@ export class TracesView {
   route(rest) {
     const isList = rest.startsWith("?") || rest === "";
     this.id = isList ? "" : rest;
-    this.whole.hidden = !isList;
+    this.listView.hidden = !isList;
     this.lead.hidden = !isList;
     this.heading.hidden = !isList;
     if (isList) {
@@ -212,7 +212,7 @@ export class TracesView {
 function row(key) {
   const parts = {
     name: element("b"),
-    who: element("span.soft"),
+    origin: element("span.soft"),
     at: element("time.numbers.soft"),
     took: element("span.numbers"),
     bar: element("i.took-bar"),
@@ -224,7 +224,7 @@ function row(key) {
     "a",
     { href: `#/traces/${encodeURIComponent(key)}`, "data-trace": key },
     parts.at,
-    element("span.trace-name", parts.name, parts.who),
+    element("span.trace-name", parts.name, parts.origin),
     parts.services,
     parts.spans,
     parts.errors,
@@ -237,7 +237,7 @@ function drawRow(parts, { each, longest }) {
   const name = text(each.name, "?");
   setText(parts.name, truncate(name.split("/").at(-1) || name, 60));
   setText(
-    parts.who,
+    parts.origin,
     ` ${truncate(text(each.service), 30)}${text(each.node) ? ` ${truncate(text(each.node), 14)}` : ""}`,
   );
   set(parts.name, { title: name });

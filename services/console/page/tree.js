@@ -18,25 +18,22 @@ function shape(value, depth = 0) {
 
 const scalar = (value) => value === null || typeof value !== "object";
 
-/**
- * The text of a value that fits on one line: a scalar, a few scalars, or a peer with its id and
- * address.
- */
-function flat(value, depth = 0) {
+/** Whether a value fits on one line: a scalar, a few scalars, or a peer with id and address. */
+function isFlat(value, depth = 0) {
   if (scalar(value)) return true;
   const inner = Object.values(value);
   const max = Array.isArray(value) && inner.every(scalar) ? ITEMS_LIMIT : 4;
   return (
     depth < 2 &&
     inner.length <= max &&
-    inner.every((each) => flat(each, depth + 1)) &&
+    inner.every((each) => isFlat(each, depth + 1)) &&
     (depth > 0 ||
       inner.every(scalar) ||
       (Array.isArray(value) && !inner.every((each) => !scalar(each))))
   );
 }
 
-function written(value) {
+function format(value) {
   if (value === null || value === undefined) return "none";
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (typeof value !== "object") return String(value);
@@ -44,9 +41,9 @@ function written(value) {
     return span(value.secs * 1e6 + value.nanos / 1000);
   }
   const parts = Array.isArray(value)
-    ? value.map(written)
+    ? value.map(format)
     : Object.entries(value).map(([key, each]) =>
-        key === "id" || key === "address" ? written(each) : `${words(key)} ${written(each)}`,
+        key === "id" || key === "address" ? format(each) : `${words(key)} ${format(each)}`,
       );
   return parts.join(" · ") || "none";
 }
@@ -61,16 +58,16 @@ export class Tree {
   update(value) {
     if (value === this.value) return;
     this.value = value;
-    const is = shape(value);
-    if (is !== this.shape) {
-      this.shape = is;
+    const newShape = shape(value);
+    if (newShape !== this.shape) {
+      this.shape = newShape;
       this.leaves = [];
       this.element.replaceChildren(this.build(value, [], 0));
     }
     for (const [path, leaf] of this.leaves) {
       let at = value;
       for (const step of path) at = at?.[step];
-      setText(leaf, written(at));
+      setText(leaf, format(at));
     }
   }
 
@@ -79,11 +76,11 @@ export class Tree {
     return element(
       "dl",
       entries.map(([key, each]) => {
-        const here = [...path, key];
+        const childPath = [...path, key];
         const name = words(key) || key;
-        if (flat(each) || depth >= DEPTH_LIMIT) {
+        if (isFlat(each) || depth >= DEPTH_LIMIT) {
           const leaf = element("dd");
-          this.leaves.push([here, leaf]);
+          this.leaves.push([childPath, leaf]);
           return element("div.leaf", element("dt", name), leaf);
         }
         const total = Array.isArray(each) ? ` (${each.length})` : "";
@@ -96,7 +93,7 @@ export class Tree {
               "details",
               { open: depth === 0 && Object.keys(each).length <= 6 },
               element("summary", name + total),
-              this.build(each, here, depth + 1),
+              this.build(each, childPath, depth + 1),
             ),
           ),
         );

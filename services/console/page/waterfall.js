@@ -4,7 +4,7 @@
 import { fetchJson } from "./http.js";
 import { element, set, setText, svg } from "./dom.js";
 import { Flights } from "./flights.js";
-import { clock, count, truncate, some, span as length, words } from "./format.js";
+import { clock, count, truncate, some, span as duration, words } from "./format.js";
 import { OverviewPicture } from "./overview.js";
 import { extent, nodeOf, path, tree } from "./spans.js";
 import { list, record, text } from "./values.js";
@@ -111,7 +111,7 @@ export class Waterfall {
 
   show(trace) {
     this.spans = tree(trace.spans);
-    const whole = extent(this.spans);
+    const range = extent(this.spans);
     const root = this.spans[0];
     const errors = this.spans.filter((each) => each.error !== null).length;
     setText(
@@ -121,7 +121,7 @@ export class Waterfall {
     setText(
       this.lead,
       [
-        length(whole.took),
+        duration(range.took),
         some(this.spans.length, "span"),
         root && clock(root.start, true),
         errors > 0 && `${errors} with errors`,
@@ -145,12 +145,12 @@ export class Waterfall {
     );
     this.axis.replaceChildren(
       ...[0, 0.25, 0.5, 0.75, 1].map((part) => {
-        const tick = element("span", length(whole.took * part));
+        const tick = element("span", duration(range.took * part));
         tick.style.left = `${part * 100}%`;
         return tick;
       }),
     );
-    this.rows.replaceChildren(...this.spans.slice(0, ROWS).map((each) => this.row(each, whole)));
+    this.rows.replaceChildren(...this.spans.slice(0, ROWS).map((each) => this.row(each, range)));
     if (this.spans.length > ROWS)
       this.rows.append(
         element("li.soft", `${count(this.spans.length - ROWS)} more spans are in the export.`),
@@ -160,18 +160,18 @@ export class Waterfall {
     this.fly();
   }
 
-  row(each, whole) {
+  row(each, range) {
     const bar = element("i.bar", { style: { background: colour(each.service) } });
-    const begin = ((each.start - whole.from) * 1000) / whole.took;
-    const part = each.took / whole.took;
+    const begin = ((each.start - range.from) * 1000) / range.took;
+    const part = each.took / range.took;
     bar.style.left = `${begin * 100}%`;
     bar.style.width = `${Math.max(0.2, part * 100)}%`;
-    const took = element("span.bar-time.numbers", length(each.took));
-    if (begin + part < 0.82) took.style.left = `calc(${(begin + part) * 100}% + 6px)`;
-    else if (begin > 0.18) took.style.right = `calc(${(1 - begin) * 100}% + 6px)`;
+    const timeLabel = element("span.bar-time.numbers", duration(each.took));
+    if (begin + part < 0.82) timeLabel.style.left = `calc(${(begin + part) * 100}% + 6px)`;
+    else if (begin > 0.18) timeLabel.style.right = `calc(${(1 - begin) * 100}% + 6px)`;
     else {
-      took.style.right = `calc(${(1 - begin - part) * 100}% + 6px)`;
-      took.classList.add("inside");
+      timeLabel.style.right = `calc(${(1 - begin - part) * 100}% + 6px)`;
+      timeLabel.classList.add("inside");
     }
     const name = element(
       "span.span-name",
@@ -182,18 +182,18 @@ export class Waterfall {
       each.error === null ? null : element("span.tag.bad", "error"),
     );
     name.style.paddingInlineStart = `${Math.min(each.depth, 14) * 0.9}rem`;
-    const who = `${each.service} ${each.node ?? ""} ${each.name}`;
+    const label = `${each.service} ${each.node ?? ""} ${each.name}`;
     const button = element(
       "button",
       {
         class: "span-row",
         "data-span": each.id,
         "aria-pressed": "false",
-        "aria-label": `${who}, ${length(each.took)}${each.error === null ? "" : ", error"}`,
+        "aria-label": `${label}, ${duration(each.took)}${each.error === null ? "" : ", error"}`,
         onclick: () => this.showDetail(each, button),
       },
       name,
-      element("span.lane", bar, took),
+      element("span.lane", bar, timeLabel),
     );
     if (each.error !== null) button.dataset.error = "";
     return element("li", button);
@@ -216,7 +216,7 @@ export class Waterfall {
           pair("node", each.node ?? "unknown"),
           pair("kind", words(each.kind) || "unknown"),
           pair("start", clock(each.start, true)),
-          pair("took", length(each.took)),
+          pair("took", duration(each.took)),
           pair("span", each.id),
           Object.entries(each.attributes)
             .slice(0, 60)

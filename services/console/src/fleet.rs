@@ -58,7 +58,7 @@ async fn watch_target(connector: Connector, target: Target, reports: mpsc::Sende
         for (address, watcher) in gone.collect::<Vec<_>>() {
             watcher.abort();
             connector.forget(&address);
-            // An error means that the console stops.
+            // An error means that the console is shutting down.
             let _ = reports.send(Report { address, update: Update::Removed }).await;
         }
         for address in addresses {

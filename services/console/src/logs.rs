@@ -9,7 +9,7 @@ use crate::limits::{MAX_SAFE_INTEGER, quote_large_integers, truncate_text};
 
 const LINES_LIMIT: usize = 500;
 const BYTES_LIMIT: usize = 256 << 10;
-const ALL_BYTES_LIMIT: usize = 1 << 20;
+const TOTAL_BYTES_LIMIT: usize = 1 << 20;
 /// The most characters of a message, and the most bytes of its fields.
 const TEXT_LIMIT: usize = 8 << 10;
 /// The most characters of a target, which is the module that logged the line.
@@ -88,7 +88,7 @@ impl Logs {
         while log.lines.len() > LINES_LIMIT || log.bytes > BYTES_LIMIT {
             self.bytes -= log.drop_first();
         }
-        while self.bytes > ALL_BYTES_LIMIT {
+        while self.bytes > TOTAL_BYTES_LIMIT {
             // Drops lines of the longest log, so that a node with few lines keeps them.
             let longest = self.nodes.values_mut().max_by_key(|log| log.bytes);
             self.bytes -= longest.map_or(0, NodeLog::drop_first);
@@ -109,7 +109,8 @@ impl Logs {
         self.nodes.iter().map(|(key, log)| (key.clone(), log.last)).collect()
     }
 
-    /// The same for nodes with new lines since the last notification. Empty if that was too recent.
+    /// Like [`Self::last`], but only for logs that have grown since the last notification. Empty
+    /// within `NOTIFICATION_INTERVAL_MS` of that notification.
     pub(crate) fn changed(&mut self, at: u64) -> BTreeMap<String, u64> {
         let (when, number) = self.notified;
         if number == self.number || at.abs_diff(when) < NOTIFICATION_INTERVAL_MS {
@@ -120,7 +121,7 @@ impl Logs {
         new.map(|(key, log)| (key.clone(), log.last)).collect()
     }
 
-    /// The lines of a node from this level up and after this line number, the oldest first.
+    /// The lines of a node at least as severe as `min_level` and after line `after`, oldest first.
     pub(crate) fn list(&self, key: &str, min_level: LogLevel, after: u64) -> Value {
         let log = self.nodes.get(key);
         let lines = log.into_iter().flat_map(|log| &log.lines);
@@ -209,7 +210,7 @@ mod tests {
         }
         let bytes = logs.nodes.values().map(|log| log.bytes).sum::<usize>();
         assert_eq!(bytes, logs.bytes);
-        assert!(bytes <= ALL_BYTES_LIMIT, "{bytes} bytes");
+        assert!(bytes <= TOTAL_BYTES_LIMIT, "{bytes} bytes");
         assert!(logs.nodes.values().all(|log| log.lines.len() <= LINES_LIMIT));
         assert_eq!(
             lines(&logs, "quiet/1", LogLevel::Info, 0).len(),

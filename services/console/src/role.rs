@@ -37,7 +37,7 @@ chassis::settings! {
         /// The token to log in with. If unset, each start generates one and logs it, except on
         /// loopback without TLS and without the token or key of a system.
         token: Option<String> = "",
-        /// Memory for the history, in mebibytes. It has at most the last ten minutes.
+        /// Memory for the history, in mebibytes. It covers at most the last ten minutes.
         history_mib: usize = "8",
     }
 }
@@ -80,8 +80,11 @@ impl Config {
         let traces = traces.transpose().context("CONSOLE_TRACES")?;
         if let Some(forward) = &settings.forward {
             needs_tls(forward).context("CONSOLE_FORWARD")?;
-            let own = traces.is_some_and(|own| is_own_address(forward, own));
-            ensure!(!own, "CONSOLE_FORWARD={forward}: this is the console itself (CONSOLE_TRACES)");
+            let is_self = traces.is_some_and(|receiver| is_own_address(forward, receiver));
+            ensure!(
+                !is_self,
+                "CONSOLE_FORWARD={forward}: this is the console itself (CONSOLE_TRACES)"
+            );
         }
         let forward = settings.forward;
         let names = settings.nodes.split(',').map(str::trim).filter(|name| !name.is_empty());
@@ -103,12 +106,12 @@ impl Config {
 
 /// Whether a URL leads to the span receiver of this console. Host names other than `localhost` are
 /// not resolved.
-fn is_own_address(url: &str, own: SocketAddr) -> bool {
+fn is_own_address(url: &str, receiver: SocketAddr) -> bool {
     let address = url.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let address = address.replace("localhost:", "127.0.0.1:");
-    address.parse::<SocketAddr>().is_ok_and(|there| {
-        let is_here = there.ip().is_loopback() && own.ip().is_unspecified();
-        there.port() == own.port() && (there.ip() == own.ip() || is_here)
+    address.parse::<SocketAddr>().is_ok_and(|target| {
+        let is_local = target.ip().is_loopback() && receiver.ip().is_unspecified();
+        target.port() == receiver.port() && (target.ip() == receiver.ip() || is_local)
     })
 }
 
@@ -131,7 +134,7 @@ fn has_secret(settings: &Environment) -> bool {
     settings.get("ENSEMBLE_TLS_DIR").is_some() || names.any(|name| settings.get(&name).is_some())
 }
 
-/// Returns the token to log in with, and what follows the URL of the page in the log.
+/// Returns the token to log in with, and the hint that is logged after the page's URL.
 fn login(given: Option<String>, address: SocketAddr, has_secret: bool) -> (Option<String>, String) {
     match given {
         Some(token) => (Some(token), "; log in with CONSOLE_TOKEN".to_owned()),
@@ -147,9 +150,9 @@ fn login(given: Option<String>, address: SocketAddr, has_secret: bool) -> (Optio
 pub fn warnings(role: &str, settings: &Environment) -> Vec<&'static str> {
     let is_generated =
         role == CONSOLE.name && has_secret(settings) && settings.get("CONSOLE_TOKEN").is_none();
-    let notification =
+    let warning =
         "The console requires a login: `ensemble logs console` shows a link with its token";
-    is_generated.then_some(notification).into_iter().collect()
+    is_generated.then_some(warning).into_iter().collect()
 }
 
 async fn start(chassis: Chassis) -> anyhow::Result<()> {
@@ -242,7 +245,7 @@ mod tests {
     #[test]
     fn forwarding_to_the_console_itself_is_rejected() {
         let itself = Some("this is the console itself");
-        for (own, url, reason) in [
+        for (receiver, url, reason) in [
             ("127.0.0.1:4317", "http://127.0.0.1:4318", None),
             ("127.0.0.1:4317", "http://127.0.0.2:4317", None),
             ("127.0.0.1:4317", "https://collector:4317", None),
@@ -253,7 +256,7 @@ mod tests {
             ("0.0.0.0:4317", "http://0.0.0.0:4317", itself),
             ("127.0.0.1:4317", "127.0.0.1:4318", Some("use http://HOST:PORT")),
         ] {
-            let (traces, forward) = (Some(own.to_owned()), Some(url.to_owned()));
+            let (traces, forward) = (Some(receiver.to_owned()), Some(url.to_owned()));
             let settings = ConsoleSettings { traces, forward, ..settings("127.0.0.1:8080") };
             let error = Config::new(settings).err().map(|error| format!("{error:#}"));
             let is_expected = |(error, reason): (&String, &str)| {

@@ -37,7 +37,7 @@ const FRAME_EVENTS_LIMIT: usize = 1000;
 const UNREACHABLE_LIMIT_MS: u64 = 60_000;
 /// Milliseconds between two checks of guarantees that depend on time.
 const CHECK_INTERVAL_MS: u64 = 250;
-/// A viewer that lags behind by more frames, which is ten seconds or longer, receives a snapshot.
+/// A viewer that lags by more than this many frames (at least ten seconds) receives a snapshot.
 const LAG_LIMIT: u64 = 300;
 
 /// A change of the process at an address.
@@ -132,7 +132,9 @@ impl ClusterState {
                 }
             },
             Update::Event(text) => return self.add_event(at, key, text),
-            Update::Traffic(alive_us, sent) => return self.update_traffic(at, key, alive_us, sent),
+            Update::Traffic(uptime_us, sent) => {
+                return self.update_traffic(at, key, uptime_us, sent);
+            }
             Update::Log(line) => return self.logs.add(&key, line),
             Update::MissedLogs(count) => return self.logs.add_missed(at, &key, count),
             Update::Health(_)
@@ -144,10 +146,16 @@ impl ClusterState {
         self.changed.insert(key);
     }
 
-    fn update_traffic(&mut self, at: u64, key: String, alive_us: u64, sent: BTreeMap<String, u64>) {
+    fn update_traffic(
+        &mut self,
+        at: u64,
+        key: String,
+        uptime_us: u64,
+        sent: BTreeMap<String, u64>,
+    ) {
         let Some(node) = self.nodes.get_mut(&key) else { return };
         let meter = self.meters.entry(key.clone()).or_default();
-        match meter.update(at, alive_us, sent, &node.traffic) {
+        match meter.update(at, uptime_us, sent, &node.traffic) {
             Ok(Some(rates)) => {
                 node.traffic = rates;
                 self.changed.insert(key);
@@ -157,7 +165,7 @@ impl ClusterState {
         }
     }
 
-    /// Checks the guarantees with this view of the node, or else with its latest.
+    /// Checks the guarantees with `new_view`, or else with the node's latest view.
     fn check_guarantees(&mut self, at: u64, key: &str, new_view: Option<Value>) {
         let Some(node) = self.nodes.get(key) else { return };
         let parse = |text: &RawValue| serde_json::from_str(text.get()).expect("it was a value");
@@ -257,7 +265,7 @@ impl ClusterState {
     }
 
     pub(crate) fn add_action(&mut self, action: Action) {
-        // A command that fails because its response is incomplete has a response, too.
+        // A failed command may still have a response, such as an incomplete one.
         if let Some(checker) = self.checkers.get_mut(action.system) {
             checker.on_response(action.at, &action.response);
         }
@@ -295,9 +303,9 @@ impl ClusterState {
         if self.history.oldest().is_none() {
             // The history needs a snapshot before its first frame. If it was emptied for lack of
             // room, the current state is that snapshot.
-            let nothing = Snapshot { at, oldest: at, ..Snapshot::default() };
+            let empty = Snapshot { at, oldest: at, ..Snapshot::default() };
             let before = match number {
-                1 => EncodedFrame::new("snapshot", 0, &nothing),
+                1 => EncodedFrame::new("snapshot", 0, &empty),
                 _ => self.snapshot(at),
             };
             self.history.push_snapshot(at, number - 1, before);
@@ -310,13 +318,13 @@ impl ClusterState {
         Some(frame)
     }
 
-    /// Returns the log lines of a node from this level up and after this line number. Returns
-    /// `None` if the node is unknown.
+    /// Returns the log lines of a node at least as severe as `min_level` and after line `after`.
+    /// Returns `None` if the node is unknown.
     pub(crate) fn log(&self, key: &str, min_level: LogLevel, after: u64) -> Option<Value> {
         self.nodes.contains_key(key).then(|| self.logs.list(key, min_level, after))
     }
 
-    /// Removes nodes that are unreachable for too long, and ends suspensions and outdated traffic.
+    /// Removes nodes that are unreachable for too long, expired suspensions and outdated traffic.
     fn remove_outdated(&mut self, at: u64) {
         let expired = |node: &&Node| {
             node.health == Health::Unreachable

@@ -33,7 +33,7 @@ const SOURCE_LIMIT: usize = 4 << 10;
 const SPAN_OVERHEAD: u64 = 80;
 
 /// An `ExportTraceServiceRequest`. Only the outer levels of received messages are decoded at once,
-/// because a decoded span may take a hundred times the memory of its two encoded bytes.
+/// because a decoded span may take a hundred times the memory of its encoding.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Batch {
     /// Each is an encoded `ResourceSpans`.

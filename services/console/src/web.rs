@@ -39,7 +39,7 @@ use crate::traces::{Batch, Forwarder, Receiver, Stats, Traces};
 const BODY_LIMIT: usize = 8 << 20;
 /// The most bytes of a login request.
 const LOGIN_LIMIT: usize = 4 << 10;
-/// The most viewers. The rest of the connections is for spans and for the page.
+/// The most viewers. The remaining connections are for spans and for the page.
 const VIEWERS_LIMIT: usize = 2_048;
 const COMMANDS_LIMIT: usize = 32;
 /// How long a command waits for others to finish.
@@ -211,8 +211,8 @@ struct FaultRequest {
 /// `POST /faults`: injects a fault into a node, or heals it.
 async fn inject_fault(State(console): State<Console>, Json(body): Json<FaultRequest>) -> Response {
     let FaultRequest { node: key, fault } = body;
-    let of_node = |node: &Node| (node.address.clone(), node.faults_on);
-    let node = console.state().nodes.get(&key).map(of_node);
+    let target = |node: &Node| (node.address.clone(), node.faults_on);
+    let node = console.state().nodes.get(&key).map(target);
     let Some((address, faults_on)) = node else {
         return reject(StatusCode::NOT_FOUND, &format!("there is no {key}"));
     };
@@ -245,9 +245,9 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
     type Rejection = Response;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
-        let kind = request.headers().get(header::CONTENT_TYPE).cloned();
+        let content_type = request.headers().get(header::CONTENT_TYPE).cloned();
         let body = Bytes::from_request(request, state).await.map_err(|it| it.into_response())?;
-        if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json")) {
+        if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/json")) {
             let reason = "use content-type: application/json";
             return Err(reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
         }

@@ -35,7 +35,7 @@ pub(crate) struct Cli {
     /// The compose file [default: compose.yaml here or in a directory above]
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// `up --detach` starts itself again with this.
+    /// `up --detach` runs itself again with this flag.
     #[arg(long, hide = true)]
     background: bool,
     #[command(subcommand)]
@@ -87,7 +87,7 @@ enum Command {
     /// Run a fault test: inject faults into a system, and check its guarantees
     ///
     /// Starts the system on free ports and calls it with several clients while it injects faults.
-    /// Then all faults end, and the system has to recover. Checks its guarantees on the history of
+    /// Then all faults heal, and the system must recover. Checks its guarantees on the history of
     /// all requests and responses, and writes a report with a timeline.
     #[command(after_help = TEST_EXAMPLES)]
     Test(fault_test::Arguments),
@@ -110,7 +110,7 @@ impl Context {
         Topology::load(self.file.as_deref(), &self.environment)
     }
 
-    /// Returns the state directory. The compose file may be invalid.
+    /// Returns the state directory. Works even if the compose file is invalid.
     pub(crate) fn directory(&self) -> Result<StateDirectory> {
         Ok(StateDirectory::at(&state_directory(self.file.as_deref())?))
     }

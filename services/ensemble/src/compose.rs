@@ -2,7 +2,7 @@
 //!
 //! [`mod@file`] parses the file, [`interpolate`] fills in variables from the environment and from
 //! [`dotenv`], and [`topology`] selects and orders the services. [`substitute`] translates the
-//! addresses and paths of containers for this machine, and [`settings`] adds the user's own.
+//! addresses and paths of containers for this machine, and [`settings`] adds the user's settings.
 
 pub(crate) mod dotenv;
 pub(crate) mod embedded;

@@ -1,7 +1,7 @@
 //! The `ensemble` command line.
 //!
 //! It runs the services of a `compose.yaml` as child processes, without Docker, and manages them:
-//! status, logs, certificates and health. Child processes end with it, even if it is killed.
+//! status, logs, certificates and health. Child processes exit with it, even if it is killed.
 //!
 //! The algorithms are in the packages of the systems, and their common code is in the chassis.
 

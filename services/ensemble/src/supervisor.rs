@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::child::Launcher;
-use self::control::{Call, Request, Setting};
+use self::control::{PendingRequest, Request, Setting};
 use self::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
 use self::preflight::addresses;
 use self::runner::{Change, Report, ServiceRunner, StopMode};
@@ -49,7 +49,7 @@ pub(crate) struct Supervisor {
     pub(crate) plan: Plan,
     pub(crate) host: Option<u32>,
     pub(crate) directory: StateDirectory,
-    /// Held until all children have ended.
+    /// Held until all children have exited.
     pub(crate) lock: File,
     pub(crate) launcher: Launcher,
     pub(crate) client_certs: Option<PathBuf>,
@@ -60,11 +60,11 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Runs until all services have ended. The first message in `stops` stops them, and the second
-    /// kills them.
-    pub(crate) async fn run(self, mut stops: mpsc::Receiver<()>) -> Result<ExitCode> {
+    /// Runs until all services have ended. The first message in `signals` stops them, and the
+    /// second kills them.
+    pub(crate) async fn run(self, mut signals: mpsc::Receiver<()>) -> Result<ExitCode> {
         platform::end_children_with_this_process();
-        let calls = control::listen(&self.directory);
+        let requests = control::listen(&self.directory);
         let screen = (!self.background).then(|| Screen::start(self.palette));
         let handle = || screen.as_ref().map(Screen::handle);
         let (reporter, mut reports) = mpsc::channel(REPORT_LIMIT);
@@ -78,23 +78,23 @@ impl Supervisor {
                 ),
             );
         }
-        let mut calls = calls.unwrap_or_else(|error| {
+        let mut requests = requests.unwrap_or_else(|error| {
             services
                 .log("WARN", format!("{error:#}: single services cannot be started or stopped"));
             mpsc::channel(1).1
         });
-        services.watch(&mut reports, &mut stops, &mut calls).await?;
-        let finish = services.finish();
+        services.watch(&mut reports, &mut signals, &mut requests).await?;
+        let result = services.finish();
         drop(services);
         drop(self.lock);
         if let Some(screen) = screen {
             screen.finish();
         }
-        finish
+        result
     }
 }
 
-/// Listens for Ctrl-C, the end of the terminal, and other requests to stop.
+/// Listens for Ctrl-C, a terminal hang-up, and other requests to stop.
 pub(crate) fn stop_signals() -> Result<StopSignals> {
     let signals = StopSignals::listen().and_then(StopSignals::with_hang_up);
     signals.context("cannot listen for signals")
@@ -114,7 +114,7 @@ pub(crate) fn forward(mut signals: StopSignals) -> mpsc::Receiver<()> {
     receiver
 }
 
-/// Keeps the ports of a service for as long as the supervisor runs. Otherwise the system may give
+/// Reserves the ports of a service for as long as the supervisor runs. Otherwise the OS may give
 /// one to an outgoing connection while the service waits or restarts. The service can still listen,
 /// because these sockets do not.
 fn reserve(unit: &Unit) -> Vec<TcpSocket> {
@@ -131,7 +131,7 @@ struct Services {
     environments: BTreeMap<String, BTreeMap<String, String>>,
     /// The ports of all services.
     reserved: Vec<TcpSocket>,
-    stops: Vec<watch::Sender<StopMode>>,
+    stop_modes: Vec<watch::Sender<StopMode>>,
     /// The runners of active services.
     runners: JoinSet<ServiceRunner>,
     /// The runners of ended services.
@@ -141,7 +141,7 @@ struct Services {
     sink: Arc<Sink>,
     screen: Option<ScreenHandle>,
     started: Instant,
-    /// Whether all services have been healthy.
+    /// Set once all services are healthy.
     is_summary_shown: bool,
     stopping: StopMode,
 }
@@ -168,7 +168,7 @@ impl Services {
             },
             phases: Vec::new(),
             environments: BTreeMap::new(),
-            stops: Vec::new(),
+            stop_modes: Vec::new(),
             runners: JoinSet::new(),
             ended: Vec::new(),
             reporter,
@@ -194,7 +194,7 @@ impl Services {
             let position = self.state.services.len();
             if let Some(known) = self.position(&unit.service) {
                 if let Some(runner) = self.ended.iter_mut().find(|it| it.position == known) {
-                    self.state.services[known] = waiting(&unit);
+                    self.state.services[known] = initial_state(&unit);
                     self.environments.insert(unit.service.clone(), unit.environment.clone());
                     runner.unit = unit;
                     self.start(known);
@@ -211,9 +211,9 @@ impl Services {
             });
             let after = after.collect();
             let (stop, stop_requests) = watch::channel(StopMode::No);
-            self.state.services.push(waiting(&unit));
+            self.state.services.push(initial_state(&unit));
             self.phases.push(watch::Sender::new(Phase::Waiting));
-            self.stops.push(stop);
+            self.stop_modes.push(stop);
             let runner = ServiceRunner {
                 position,
                 unit,
@@ -245,7 +245,7 @@ impl Services {
         let ended = self.ended.iter().position(|runner| runner.position == position);
         if let Some(runner) = ended.map(|index| self.ended.swap_remove(index)) {
             self.set_phase(position, Phase::Waiting);
-            self.stops[position].send_replace(StopMode::No);
+            self.stop_modes[position].send_replace(StopMode::No);
             self.runners.spawn(runner.run());
         }
     }
@@ -255,7 +255,7 @@ impl Services {
         if self.ended.iter().any(|runner| runner.position == position) {
             self.set_phase(position, Phase::Stopped);
         }
-        self.stops[position].send_replace(StopMode::Graceful);
+        self.stop_modes[position].send_replace(StopMode::Graceful);
     }
 
     fn set_phase(&mut self, position: usize, phase: Phase) {
@@ -306,29 +306,29 @@ impl Services {
     async fn watch(
         &mut self,
         reports: &mut mpsc::Receiver<Report>,
-        stops: &mut mpsc::Receiver<()>,
-        calls: &mut mpsc::Receiver<Call>,
+        signals: &mut mpsc::Receiver<()>,
+        requests: &mut mpsc::Receiver<PendingRequest>,
     ) -> Result<()> {
         let health_timeout = tokio::time::sleep_until(self.started + HEALTH_TIMEOUT);
         tokio::pin!(health_timeout);
         let mut waiting_for_health = true;
         while !self.is_over() {
             tokio::select! {
-                // A runner's last report must be processed before its end.
+                // A runner's last report must be processed before the runner is joined.
                 biased;
                 Some(report) = reports.recv() => self.handle_report(report),
                 Some(runner) = self.runners.join_next() => {
                     self.ended.push(runner.context("a service runner failed")?);
                 }
-                Some(()) = stops.recv() => self.request_stop(),
-                Some((request, responder)) = calls.recv() => {
+                Some(()) = signals.recv() => self.request_stop(),
+                Some((request, responder)) = requests.recv() => {
                     let done = self.execute(request).map_err(|error| format!("{error:#}"));
                     // The other command may have been interrupted.
                     let _ = responder.send(done);
                 }
                 () = &mut health_timeout, if waiting_for_health => {
                     waiting_for_health = false;
-                    self.report_unhealthy();
+                    self.log_unhealthy();
                 }
             }
         }
@@ -351,7 +351,7 @@ impl Services {
             self.stopping = StopMode::Kill;
             self.log("WARN", "killing all services".to_owned());
         }
-        for stop in &self.stops {
+        for stop in &self.stop_modes {
             stop.send_replace(self.stopping);
         }
     }
@@ -415,14 +415,14 @@ impl Services {
             return;
         }
         self.is_summary_shown = true;
-        let took = self.started.elapsed();
-        self.log("INFO", format!("all services are healthy after {}", short(took)));
+        let elapsed = self.started.elapsed();
+        self.log("INFO", format!("all services are healthy after {}", short(elapsed)));
         if let Some(screen) = &self.screen {
-            screen.show(summary(&self.state, took, &self.directory));
+            screen.show(summary(&self.state, elapsed, &self.directory));
         }
     }
 
-    fn report_unhealthy(&self) {
+    fn log_unhealthy(&self) {
         if !self.is_summary_shown && self.stopping == StopMode::No {
             let (waited, list) = (short(HEALTH_TIMEOUT), self.state.unhealthy());
             self.log("WARN", format!("not healthy after {waited}: {list}"));
@@ -457,7 +457,7 @@ impl Services {
     }
 }
 
-fn waiting(unit: &Unit) -> ServiceState {
+fn initial_state(unit: &Unit) -> ServiceState {
     ServiceState {
         service: unit.service.clone(),
         role: unit.role.name.to_owned(),

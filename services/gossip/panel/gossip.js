@@ -129,14 +129,14 @@ export class Drawing {
 
   show(spread, entries, moving) {
     const receivers = entries.filter(([, receipt]) => number(receipt.round) > 0);
-    const ends = ([name, receipt]) => {
+    const endpoints = ([name, receipt]) => {
       const [from, to] = [this.positions.get(text(receipt.from)), this.positions.get(name)];
       return from && to ? [edge(from, to, unit() * 2), edge(to, from, unit() * 2)] : null;
     };
     const line = ([from, to]) => svg("line.hop", { x1: from.x, y1: from.y, x2: to.x, y2: to.y });
-    this.paths.replaceChildren(...receivers.map(ends).filter(Boolean).map(line));
+    this.paths.replaceChildren(...receivers.map(endpoints).filter(Boolean).map(line));
     for (const entry of moving.filter(([, receipt]) => number(receipt.round) > 0)) {
-      const [from, to] = ends(entry) ?? [];
+      const [from, to] = endpoints(entry) ?? [];
       const after = (number(entry[1].round) - 1) * ROUND_MS;
       this.flights.launch({ from, to, kind: "request", after, lasts: ROUND_MS });
     }

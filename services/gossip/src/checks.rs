@@ -17,9 +17,9 @@ pub(crate) struct GossipChecks {
     same_members: Verdict,
     same_rumors: Verdict,
     nodes: BTreeMap<String, Node>,
-    /// When something last changed, in observed time.
-    changed: u64,
-    /// Whether this state has been checked.
+    /// When a node's state last changed, in [`Time::steady`].
+    last_change: u64,
+    /// Whether the current state has been checked.
     is_checked: bool,
 }
 
@@ -45,7 +45,7 @@ impl Default for GossipChecks {
                 "Members that see each other converge to the same rumors and keys",
             ),
             nodes: BTreeMap::new(),
-            changed: 0,
+            last_change: 0,
             is_checked: true,
         }
     }
@@ -67,7 +67,7 @@ impl Checks for GossipChecks {
     fn observe(&mut self, time: Time, node: &Observation, _: Changes, _: &Processes) {
         let latest = read(node);
         if self.nodes.get(node.key) != latest.as_ref() {
-            (self.changed, self.is_checked) = (time.steady, false);
+            (self.last_change, self.is_checked) = (time.steady, false);
             self.nodes.remove(node.key);
             self.nodes.extend(latest.map(|latest| (node.key.to_owned(), latest)));
         }
@@ -75,7 +75,7 @@ impl Checks for GossipChecks {
 
     fn forget(&mut self, time: Time, key: &str) {
         self.nodes.remove(key);
-        (self.changed, self.is_checked) = (time.steady, false);
+        (self.last_change, self.is_checked) = (time.steady, false);
     }
 
     fn tick(&mut self, time: Time, _: &Processes) {
@@ -98,7 +98,7 @@ impl Checks for GossipChecks {
         let members = differ(|one, two| one.alive == two.alive);
         let rumors = differ(|one, two| one.checksum == two.checksum);
         let agree = members.is_empty() && rumors.is_empty();
-        if !pairs.is_empty() && (agree || time.steady - self.changed >= QUIET_MS) {
+        if !pairs.is_empty() && (agree || time.steady - self.last_change >= QUIET_MS) {
             self.is_checked = true;
             self.same_members.check(time.at, members);
             self.same_rumors.check(time.at, rumors);
@@ -123,18 +123,18 @@ mod tests {
 
     #[test]
     fn members_that_still_differ_after_ten_seconds_are_named() {
-        let mut stage = CheckHarness::new(GossipChecks::default());
+        let mut harness = CheckHarness::new(GossipChecks::default());
         let members = json!({ "1": { "state": "Alive" }, "2": { "state": "Suspect" } });
         for (key, checksum) in [("gossip/1", "a"), ("gossip/2", "b")] {
-            stage.observe(&ObservedNode::new(
+            harness.observe(&ObservedNode::new(
                 key,
                 json!({ "members": members, "checksum": checksum }),
             ));
         }
-        stage.advance(9_000);
-        stage.assert_inconclusive("gossip/same-rumors");
-        stage.advance(2_000);
-        stage.assert_failed("gossip/same-rumors", &["1 and 2 differ"]);
-        stage.assert_passed("gossip/same-members");
+        harness.advance(9_000);
+        harness.assert_inconclusive("gossip/same-rumors");
+        harness.advance(2_000);
+        harness.assert_failed("gossip/same-rumors", &["1 and 2 differ"]);
+        harness.assert_passed("gossip/same-members");
     }
 }

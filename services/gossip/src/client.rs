@@ -1,5 +1,5 @@
-//! The typed client. It fails over to the next node when one fails. A text whose node fails before
-//! it responds is published again, so it may arrive twice.
+//! The typed client. It fails over to the next node when one fails. If a node fails before it
+//! responds, the text is published again, so it may arrive twice.
 
 use std::time::Duration;
 

@@ -49,7 +49,7 @@ enum Action {
     },
     /// Show the rumors that a node receives from now on
     Watch {
-        /// Only keys that begin with this
+        /// Only keys with this prefix
         prefix: Option<String>,
     },
     /// Show the members and their states, as one node sees them
@@ -74,7 +74,7 @@ enum Action {
     },
     /// List keys and values, as one node knows them
     List {
-        /// Only keys that begin with this
+        /// Only keys with this prefix
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
     },
@@ -98,15 +98,16 @@ impl Run for Gossip {
             let failure = Failure::new("--node: `check` compares all nodes with each other");
             return Err(failure.remedy("leave out --node").code(2));
         }
-        let new = |addresses: &[String]| {
+        let connect = |addresses: &[String]| {
             AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)
         };
         let client = match &self.node {
-            Some(name) => new(&[session.node("gossip-node", name)?.address])?,
-            None => session.client("gossip-node", new)?,
+            Some(name) => connect(&[session.node("gossip-node", name)?.address])?,
+            None => session.client("gossip-node", connect)?,
         };
         if matches!(self.action, Action::Send { .. } | Action::Set { .. } | Action::Delete { .. }) {
-            // A read skips paused nodes, and the write then uses its connection.
+            // Read first, because a read fails over from a paused node and a write does not. The
+            // write then reuses the connection.
             client.members().await?;
         }
         match self.action {
@@ -144,16 +145,14 @@ impl Run for Gossip {
                     session.data(Value::Null).await;
                     return Err(missing(&key));
                 };
-                session
-                    .value(&*entry.text, escape(entry.text.as_bytes()), rumor_json(&entry))
-                    .await;
+                let escaped = escape(entry.text.as_bytes());
+                session.value(&*entry.text, escaped, rumor_json(&entry)).await;
             }
             Action::List { prefix } => {
                 let entries = client.list(&prefix).await?;
                 let mut table = Table::new(["KEY", "VALUE", "SET BY"]);
                 for entry in &entries {
-                    let (key, text) =
-                        (escape(entry.key().as_bytes()), escape(entry.text.as_bytes()));
+                    let [key, text] = [entry.key(), &entry.text].map(|it| escape(it.as_bytes()));
                     table.row([key.into(), text.into(), entry.author.into()]);
                 }
                 let all = entries.iter().map(rumor_json).collect::<Vec<_>>();

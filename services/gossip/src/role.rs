@@ -148,7 +148,7 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
         Setup::read_or_prompt(&mut chassis).await?;
     let start = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let (node, address) = (me.id, me.address.as_str().into());
-    // All machines of a file are one installation, whichever of them this node joins.
+    // All machines in the file form one installation, even those that are not seeds.
     let named_nodes = machines
         .clone()
         .unwrap_or_else(|| seeds.iter().map(|(id, address)| peer(*id, address)).collect());
@@ -176,7 +176,7 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
     let driver = drive(node, protocol, service, receiver, chassis.faults.clone());
     let driver = async {
         tokio::select! {
-            ended = driver => ended,
+            result = driver => result,
             reason = peers.rejected() => Err(reason),
         }
     };

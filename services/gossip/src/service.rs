@@ -105,7 +105,7 @@ impl Service {
         let mut text = words.next().await;
         loop {
             let request = tonic::Request::new(pb::PublishRequest { key: None, text });
-            // The next interval begins at once, or the words would not be a Poisson process.
+            // The next interval runs during the publish, so that the words form a Poisson process.
             let (sent, next) = tokio::join!(self.publish(request), words.next());
             if let Err(status) = sent {
                 print(format_args!("a word was not sent: {}", status.message()));

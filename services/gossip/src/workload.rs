@@ -48,7 +48,7 @@ pub static WORKLOAD: Workload = Workload {
 
 async fn set(mut client: Client) -> Result<(), Failure> {
     let addresses = client.addresses("gossip-node");
-    // A member waits for a second for the others before it responds.
+    // A member waits up to a second for reports before it responds.
     let deadline = 2 * client.deadline();
     let member = AnyNode::new(client.connector(), &addresses, deadline).map(client::Client)?;
     let mut serial = 0;
@@ -67,7 +67,7 @@ async fn set(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads everything from each member, as soon as they agree.
+/// Reads all keys from each member, once they agree or `CONVERGENCE_TIMEOUT` has passed.
 async fn get_all(client: Client) -> Result<(), Failure> {
     let (nodes, prefix) = (client.nodes("gossip-node"), format!("{}/", client.run()));
     let until = Instant::now() + CONVERGENCE_TIMEOUT;
@@ -159,8 +159,8 @@ fn check_convergence(history: &History) -> CheckResult {
 /// A write replaces all values that every member had before it began.
 fn check_last_writer_wins(history: &History) -> CheckResult {
     let members = count_members(history);
-    // For each key the writes that every member has, and the latest of those that ended before the
-    // current call.
+    // For each key: the writes that reached every member, and the latest of those that completed
+    // before the current operation began.
     let mut writes = BTreeMap::<_, (Vec<(usize, &Operation, Version)>, (Version, usize))>::new();
     let (mut checked, mut violation) = (0, None);
     for (index, call, response) in history.succeeded("set") {

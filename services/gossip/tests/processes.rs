@@ -14,7 +14,7 @@ use testing::wait::until;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 
-/// Longer than anything here takes, even on a busy machine.
+/// Longer than any of these tests takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Starts a node that knows the first one.
@@ -27,7 +27,7 @@ fn start(id: usize, address: &str, first: &str) -> Process {
     Process::start(env!("CARGO_BIN_EXE_gossip-node"), variables)
 }
 
-/// Starts a group that is complete when this returns.
+/// Starts a group, and waits until all members know each other.
 async fn start_all(addresses: &[String]) -> Vec<Process> {
     let nodes = (1..).zip(addresses).map(|(id, address)| start(id, address, &addresses[0]));
     let nodes = nodes.collect();

@@ -36,15 +36,19 @@ struct Cli {
 
 impl Cli {
     /// Messages per second and the longest pause in milliseconds, as each client of Corosync sees
-    /// them. The node of the last client is killed when this client ends.
-    fn measure_peer(&self, length: Duration, last: Duration) -> anyhow::Result<Vec<[f64; 2]>> {
+    /// them. The node of the last client is killed when that client exits, after `kill_after`.
+    fn measure_peer(
+        &self,
+        duration: Duration,
+        kill_after: Duration,
+    ) -> anyhow::Result<Vec<[f64; 2]>> {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/corosync.sh");
         let mut command = Command::new("setpriv");
         command
             .args(["--pdeathsig", "KILL", "unshare", "--map-root-user", "--net", "--fork", "--pid"])
             .args(["--kill-child", script])
             .arg(&self.corosync)
-            .args([length, last].map(|length| length.as_secs_f64().to_string()));
+            .args([duration, kill_after].map(|duration| duration.as_secs_f64().to_string()));
         let output = command.output().context("starting setpriv")?;
         let text = String::from_utf8_lossy(&output.stdout);
         let numbers = text.split_whitespace().map(str::parse);
@@ -185,10 +189,10 @@ async fn failover(cli: &Cli, rounds: usize) -> anyhow::Result<Vec<Section>> {
     Ok(vec![section])
 }
 
-async fn idle(length: Duration) -> anyhow::Result<Vec<Section>> {
+async fn idle(duration: Duration) -> anyhow::Result<Vec<Section>> {
     let group = Group::start().await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let used = usage::cpu_percent(&group.nodes, length).await?;
+    let used = usage::cpu_percent(&group.nodes, duration).await?;
     let mut section = Section::new("idle", "");
     section.add(Figure::new("the three nodes", "% of a core", used));
     let memory = usage::largest_memory(&group.nodes)?.resident;

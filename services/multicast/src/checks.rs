@@ -56,12 +56,12 @@ impl GroupChecks {
         })?;
         let mut result = None;
         let mut delivered = delivered.into_iter().filter(|(is_delivered, ..)| *is_delivered);
-        let (_, mut before, _) = delivered.next()?;
-        for (_, timestamp, text) in delivered {
-            let now = (text, before);
-            let known = *self.known.entry(timestamp).or_insert(now);
-            before = timestamp;
-            if known != now {
+        let (_, mut previous, _) = delivered.next()?;
+        for (_, timestamp, text_hash) in delivered {
+            let observed = (text_hash, previous);
+            let known = *self.known.entry(timestamp).or_insert(observed);
+            previous = timestamp;
+            if known != observed {
                 let clock = timestamp.clock;
                 return Some(Err(format!("t{clock} differs from what another member delivered")));
             }
@@ -113,7 +113,7 @@ mod tests {
 
     /// The verdicts after two nodes have delivered batches with these clocks and texts.
     fn verdicts(members: &[u64], nodes: [&[(u64, &str)]; 2]) -> Vec<Option<bool>> {
-        let mut stage = CheckHarness { checker: Checker::new(all()), at: BEGIN };
+        let mut harness = CheckHarness { checker: Checker::new(all()), at: BEGIN };
         for (key, batches) in ["multicast/1", "multicast/2"].into_iter().zip(nodes) {
             let batch = |(clock, text): &(u64, &str)| {
                 json!({
@@ -123,9 +123,9 @@ mod tests {
             let batches = batches.iter().map(batch).collect::<Vec<_>>();
             let view =
                 json!({ "phase": "member", "nodes": 3, "members": members, "batches": batches });
-            stage.observe(&ObservedNode::new(key, view));
+            harness.observe(&ObservedNode::new(key, view));
         }
-        stage.checker.all().iter().map(|guarantee| guarantee.passed).collect()
+        harness.checker.all().iter().map(|guarantee| guarantee.passed).collect()
     }
 
     #[test]

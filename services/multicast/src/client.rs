@@ -12,7 +12,7 @@ use tonic::{Request, Streaming};
 /// The maximum size of the texts in one request, in bytes.
 const MAX_REQUEST_BYTES: usize = 30 << 10;
 /// The overhead that a node counts for each text, in bytes.
-const TEXT_HEADER: usize = 32;
+const TEXT_OVERHEAD_BYTES: usize = 32;
 /// A node that does not respond for this long is paused or unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -37,8 +37,8 @@ impl Client {
     ///
     /// No node responds.
     pub async fn status(&self) -> Result<pb::GetStatusResponse, CallError> {
-        let status = self.0.call(|channel, left| async move {
-            let message = request(pb::GetStatusRequest {}, left);
+        let status = self.0.call(|channel, time_left| async move {
+            let message = request(pb::GetStatusRequest {}, time_left);
             MulticastServiceClient::new(channel).get_status(message).await
         });
         status.await
@@ -73,20 +73,20 @@ impl Author {
         while !rest.is_empty() {
             let mut size = 0;
             let fits = rest.iter().take_while(|text| {
-                size += text.len() + TEXT_HEADER;
+                size += text.len() + TEXT_OVERHEAD_BYTES;
                 size <= MAX_REQUEST_BYTES
             });
-            let (now, later) = rest.split_at(fits.count().max(1));
+            let (chunk, later) = rest.split_at(fits.count().max(1));
             rest = later;
             self.sequence += 1;
             let message = pb::SendRequest {
                 author: self.id,
                 sequence: self.sequence,
                 name: self.name.clone(),
-                texts: now.to_vec(),
+                texts: chunk.to_vec(),
             };
-            let sent = self.client.0.call(|channel, left| {
-                let message = request(message.clone(), left);
+            let sent = self.client.0.call(|channel, time_left| {
+                let message = request(message.clone(), time_left);
                 async move {
                     within(RESPONSE_TIMEOUT, MulticastServiceClient::new(channel).send(message))
                         .await
@@ -103,7 +103,7 @@ impl Author {
 pub struct Watch {
     client: Client,
     latest: u32,
-    /// The last position.
+    /// The position of the last received batch.
     after: Option<pb::Position>,
     stream: Option<Streaming<pb::WatchResponse>>,
 }
@@ -118,7 +118,7 @@ impl Watch {
         let message = pb::WatchRequest { after: self.after, latest: self.latest };
         let stream = self.client.0.call(|channel, _| async move {
             let mut client = MulticastServiceClient::new(channel);
-            // The request has no deadline, because the stream lasts.
+            // The request has no deadline, because the stream stays open.
             within(RESPONSE_TIMEOUT, client.watch(Request::new(message))).await
         });
         self.stream = Some(stream.await?);

@@ -33,7 +33,7 @@ pub static COMMANDS: Commands = Commands::of::<Multicast>();
 enum Multicast {
     /// Send the lines that you type, and print what everyone writes
     ///
-    /// It ends at the end of the input, when all of its lines are delivered.
+    /// Exits at the end of the input, once all of your lines are delivered.
     Chat {
         /// Your name
         #[arg(default_value = "guest")]
@@ -54,7 +54,7 @@ enum Multicast {
     Watch {
         #[command(flatten)]
         start: Start,
-        /// End after this many messages
+        /// Exit after this many messages
         #[arg(long, value_name = "MESSAGES")]
         count: Option<usize>,
     },
@@ -89,9 +89,9 @@ impl Run for Multicast {
             }
             Self::Watch { start, count } => {
                 let mut watch = client.watch(start.latest);
-                let mut left = count.unwrap_or(usize::MAX);
-                while left > 0 {
-                    left -= print(session, &watch.next().await?, left).await;
+                let mut remaining = count.unwrap_or(usize::MAX);
+                while remaining > 0 {
+                    remaining -= print(session, &watch.next().await?, remaining).await;
                 }
                 Ok(())
             }
@@ -104,22 +104,22 @@ impl Run for Multicast {
 async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> Result<(), Failure> {
     let (mut author, mut watch) = (client.author(name), client.watch(start.latest));
     let me = author.id;
-    // Before the first line is sent, so that its delivery is not missed.
+    // The watch opens before the first line is sent, so that it cannot miss its delivery.
     watch.open().await?;
     let mut writing = pin!(async {
-        let mut rest = Vec::new();
+        let mut buffer = Vec::new();
         loop {
             let input = session.input().await?;
-            rest.extend_from_slice(&input);
-            let line_end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            let end = if input.is_empty() { rest.len() } else { line_end };
-            let text = String::from_utf8(rest[..end].to_vec()).map_err(|_| {
+            buffer.extend_from_slice(&input);
+            let line_end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let end = if input.is_empty() { buffer.len() } else { line_end };
+            let text = String::from_utf8(buffer[..end].to_vec()).map_err(|_| {
                 Failure::new("the input is not UTF-8").remedy("convert it, for example with iconv")
             })?;
-            rest.drain(..end);
+            buffer.drain(..end);
             let lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);
             author.send(&lines.collect::<Vec<_>>()).await?;
-            if rest.len() > MAX_POST_BYTES {
+            if buffer.len() > MAX_POST_BYTES {
                 let problem = format!("a line of the input is longer than {MAX_POST_BYTES} bytes");
                 return Err(Failure::new(problem).remedy("split it, for example with fold"));
             }
@@ -135,10 +135,10 @@ async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> R
             batch = watch.next() => {
                 let batch = batch?;
                 print(session, &batch, usize::MAX).await;
-                let own = batch.posts.iter().filter(|post| post.author == me);
-                last_seen = own.map(|post| post.sequence).max().unwrap_or(last_seen);
+                let my_posts = batch.posts.iter().filter(|post| post.author == me);
+                last_seen = my_posts.map(|post| post.sequence).max().unwrap_or(last_seen);
                 if batch.incomplete {
-                    // Own messages may be among the missing ones.
+                    // This author's messages may be among the missing ones.
                     last_seen = u64::MAX;
                 }
             }

@@ -1,4 +1,4 @@
-//! The process `multicast-node`: its settings, its start and its end.
+//! The process `multicast-node`: its settings, startup and shutdown.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -133,7 +133,7 @@ fn generate_words(chassis: &Chassis, settings: &Settings, me: &Peer) -> anyhow::
                 for post in watch.next().await.map(|batch| batch.posts).unwrap_or_default() {
                     post.texts
                         .iter()
-                        .for_each(|it| print(format_args!("{} says: {it}", post.name)));
+                        .for_each(|text| print(format_args!("{} says: {text}", post.name)));
                 }
             }
         });
@@ -189,12 +189,12 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let rejected = peers.clone();
     let driver = async move {
         tokio::select! {
-            ended = driver => ended,
+            result = driver => result,
             reason = rejected.rejected() => Err(reason),
         }
     };
-    let named = move |name: &str| peers.find_node(name);
-    chassis.serve_protocol(&me.name, services, inbox, named, |_| (), driver).await
+    let find_node = move |name: &str| peers.find_node(name);
+    chassis.serve_protocol(&me.name, services, inbox, find_node, |_| (), driver).await
 }
 
 #[cfg(test)]
@@ -203,8 +203,8 @@ mod tests {
 
     fn check(id: &str, nodes: &str) -> Result<String, String> {
         let variables = [("MULTICAST_ID", id), ("MULTICAST_NODES", nodes)];
-        let own = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        let address = NODE.check(&variables.map(own).into_iter().collect());
+        let to_owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let address = NODE.check(&variables.map(to_owned).into_iter().collect());
         address.map(|address| address.to_string()).map_err(|error| format!("{error:#}"))
     }
 

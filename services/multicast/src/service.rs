@@ -26,7 +26,7 @@ const HISTORY_LIMIT: usize = 16 << 20;
 /// The maximum number of responses that are buffered for a slow watcher.
 const MAX_BUFFERED_RESPONSES: usize = 16;
 /// The number of batches that a watcher reads from the history at once.
-const CHUNK: usize = 16;
+const BATCHES_PER_READ: usize = 16;
 const MAX_NAME_BYTES: usize = 64;
 /// A watcher receives a response at least this often.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,8 +120,8 @@ impl Service {
                 () = shutdown.requested() => Err(Status::unavailable("the node is stopping")),
                 () = responses.closed() => return,
             };
-            let is_end = response.is_err();
-            if responses.send(response).await.is_err() || is_end {
+            let is_last = response.is_err();
+            if responses.send(response).await.is_err() || is_last {
                 return;
             }
         }
@@ -131,19 +131,19 @@ impl Service {
     fn after(&self, position: Timestamp) -> (Vec<Batch>, bool) {
         let history = self.0.history.lock().expect("not poisoned");
         let is_incomplete = !history.contains(position);
-        (history.after(position).take(CHUNK).cloned().collect(), is_incomplete)
+        (history.after(position).take(BATCHES_PER_READ).cloned().collect(), is_incomplete)
     }
 
     /// The position before the batches with the latest `count` messages.
     fn before_latest(&self, count: u32) -> Timestamp {
         let history = self.0.history.lock().expect("not poisoned");
-        let mut left = count as usize;
+        let mut remaining = count as usize;
         for batch in history.after(history.start()).rev() {
-            if left == 0 {
+            if remaining == 0 {
                 return batch.timestamp;
             }
             let texts = batch.posts.iter().map(|post| post.texts.len()).sum();
-            left = left.saturating_sub(texts);
+            remaining = remaining.saturating_sub(texts);
         }
         history.start()
     }

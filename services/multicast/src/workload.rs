@@ -52,23 +52,23 @@ async fn send(mut client: Client) -> Result<(), Failure> {
     while client.next().await {
         serial += 1;
         let text = format!("{}.{serial}", client.number);
-        let call = client.begin("send", json!({ "text": text }));
+        let operation = client.begin("send", json!({ "text": text }));
         match author.send(&[format!("{}/{text}", client.run())]).await {
-            Ok(()) => call.succeeded(json!("delivered")),
-            Err(error) => call.unknown(error),
+            Ok(()) => operation.succeeded(json!("delivered")),
+            Err(error) => operation.unknown(error),
         }
     }
     Ok(())
 }
 
-/// Reads the latest texts of each node, up to one that is sent now.
+/// Reads the latest texts of each node, up to a final marker that it sends first.
 async fn read(client: Client) -> Result<(), Failure> {
     let prefix = format!("{}/", client.run());
     let (connector, addresses) = (client.connector(), client.addresses("multicast-node"));
     let group =
         AnyNode::new(connector.clone(), &addresses, READ_TIMEOUT / 2).map(client::Client)?;
     let until = Instant::now() + READ_TIMEOUT;
-    // If this fails, the reads below end at their deadline.
+    // If this fails, the reads below time out.
     let _ = group.author(END).send(&[format!("{prefix}{END}")]).await;
     for node in client.nodes("multicast-node") {
         let address = std::slice::from_ref(&node.address);
@@ -87,11 +87,11 @@ async fn read(client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the texts of each node, with the indexes of their calls in the history.
+/// Returns the texts of each node, with the indexes of their operations in the history.
 fn sequences(history: &History) -> BTreeMap<&str, Vec<(&str, usize)>> {
     let mut sequences = BTreeMap::<_, Vec<_>>::new();
-    for (index, call, text) in history.succeeded("read") {
-        let node = call.input["node"].as_str().unwrap_or_default();
+    for (index, operation, text) in history.succeeded("read") {
+        let node = operation.input["node"].as_str().unwrap_or_default();
         sequences.entry(node).or_default().push((text.as_str().unwrap_or_default(), index));
     }
     sequences
@@ -127,14 +127,15 @@ fn check_agreement(history: &History) -> CheckResult {
     let texts: BTreeSet<_> = sequence.iter().map(|(text, _)| *text).collect();
     // Earlier texts may have been left out of a long sequence.
     let first = sequence.first().filter(|_| LATEST <= sequence.len());
-    let first = first
-        .and_then(|(text, _)| history.of("send").find(|(_, call)| call.input["text"] == *text));
-    let since = first.map_or(0, |(_, call)| call.ended_us);
-    let sent = history.succeeded("send").filter(|(_, call, _)| since <= call.began_us);
+    let first = first.and_then(|(text, _)| {
+        history.of("send").find(|(_, operation)| operation.input["text"] == *text)
+    });
+    let since = first.map_or(0, |(_, operation)| operation.ended_us);
+    let sent = history.succeeded("send").filter(|(_, operation, _)| since <= operation.began_us);
     let (mut checked, mut violation) = (0, None);
-    for (index, call, _) in sent.filter(|_| !texts.is_empty()) {
+    for (index, operation, _) in sent.filter(|_| !texts.is_empty()) {
         checked += 1;
-        let text = call.input["text"].as_str().unwrap_or_default();
+        let text = operation.input["text"].as_str().unwrap_or_default();
         if !texts.contains(text) && violation.is_none() {
             let reason = format!("{text} was delivered, and then lost");
             violation = Some(Violation { reason, operations: vec![index] });

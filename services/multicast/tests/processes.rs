@@ -44,12 +44,12 @@ impl Group {
     }
 }
 
-/// Starts a node with these addresses of all nodes, and with other settings.
-fn start_node(node: usize, addresses: &[String], others: &[(&str, &str)]) -> Process {
+/// Starts a node with these addresses of all nodes, and with additional settings.
+fn start_node(node: usize, addresses: &[String], overrides: &[(&str, &str)]) -> Process {
     let nodes = (1..).zip(addresses).map(|(id, address)| format!("{id}={address}"));
     let (id, nodes) = ((node + 1).to_string(), nodes.collect::<Vec<_>>().join(","));
-    let own = [("MULTICAST_ID", &*id), ("MULTICAST_NODES", &nodes)];
-    let variables = own.into_iter().chain(others.iter().copied());
+    let required = [("MULTICAST_ID", &*id), ("MULTICAST_NODES", &nodes)];
+    let variables = required.into_iter().chain(overrides.iter().copied());
     Process::start(env!("CARGO_BIN_EXE_multicast-node"), variables)
 }
 
@@ -115,8 +115,8 @@ async fn commands_chat_and_check() {
     assert_eq!(watched.json.last().expect("a message")["name"], "bob");
     let members = shell.succeed("members").await;
     assert_eq!(members.json[0][2]["state"], "member", "{members:?}");
-    let holds = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();
-    assert!(until(&group.nodes[0], holds).await);
+    let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();
+    assert!(until(&group.nodes[0], passed).await);
     group.client(0).author("\x1b[2J").send(&["a\nbob: b".to_owned()]).await.expect("delivered");
     let forged = shell.succeed("watch --count 4").await.text;
     assert!(forged.ends_with("\\x1b[2J: a\\nbob: b\n"), "{forged}");

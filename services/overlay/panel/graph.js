@@ -16,24 +16,25 @@ export function graph(nodes, width, unit) {
   const positions = new Map();
   let y = card.height / 2 + unit * 1.6;
   for (const layer of layers.filter((each) => each.length > 0)) {
-    const wide = layer.length <= maxPerRow ? clamp(width / layer.length, step, step * 1.6) : step;
+    const spacing =
+      layer.length <= maxPerRow ? clamp(width / layer.length, step, step * 1.6) : step;
     const rowPositions = rows(
       layer.length,
       maxPerRow,
       width,
-      layer.length === 1 ? step : wide,
+      layer.length === 1 ? step : spacing,
       card.height + unit * 1.6,
       y,
     );
     byParent(layer, nodes).forEach((node, index) => positions.set(node.key, rowPositions[index]));
     y = rowPositions.at(-1).y + card.height + unit * 4.2;
   }
-  const byNames = new Map(nodes.map((node) => [node.name, node]));
+  const nodesByName = new Map(nodes.map((node) => [node.name, node]));
   const edges = new Map();
   for (const node of nodes) {
     for (const each of list(record(node.view).neighbours)) {
       if (!Array.isArray(each)) continue;
-      const other = byNames.get(text(each[0]));
+      const other = nodesByName.get(text(each[0]));
       if (!other || other === node) continue;
       const id = [node.name, other.name].sort(byName).join("–");
       edges.set(id, [node.name < other.name ? node : other, node.name < other.name ? other : node]);
@@ -44,14 +45,14 @@ export function graph(nodes, width, unit) {
 
 /** Orders the nodes of a layer like their parents, so that fewer edges cross. */
 function byParent(layer, nodes) {
-  const order = new Map(nodes.map((node) => [node.name, node]));
-  const parent = (node) =>
+  const nodesByName = new Map(nodes.map((node) => [node.name, node]));
+  const parentNames = (node) =>
     list(record(node.view).neighbours)
       .map((each) => text(list(each)[0]))
-      .filter((name) => order.has(name) && layerOf(order.get(name)) < layerOf(node))
+      .filter((name) => nodesByName.has(name) && layerOf(nodesByName.get(name)) < layerOf(node))
       .sort(byName);
   const weight = (node) => {
-    const names = parent(node);
+    const names = parentNames(node);
     return names.reduce((sum, name) => sum + name.charCodeAt(0), 0) / (names.length || 1);
   };
   return [...layer].sort((a, b) => weight(a) - weight(b) || byName(a.name, b.name));

@@ -86,34 +86,34 @@ export class Drawing {
   draw(shapes, node) {
     const position = this.layout.positions.get(node.key);
     const { width, height } = this.layout.card;
-    const broken = activeFaults(node, this.app.now);
-    const marked = broken.map(([, description]) => description).join("; ");
+    const faults = activeFaults(node, this.app.now);
+    const faultText = faults.map(([, description]) => description).join("; ");
     const chosen = this.app.chosen === node.key;
     if (
       shapes.shown === node &&
       shapes.position === position &&
-      shapes.marked === marked &&
+      shapes.faultText === faultText &&
       shapes.chosen === chosen &&
-      shapes.wide === width
+      shapes.cardWidth === width
     )
       return;
-    Object.assign(shapes, { shown: node, position, marked, chosen, wide: width });
+    Object.assign(shapes, { shown: node, position, faultText, chosen, cardWidth: width });
     if (!position) return;
     const view = record(node.view);
     const size = unit();
     const [left, top] = [-width / 2, -height / 2];
-    const tight = width < size * 9;
+    const isNarrow = width < size * 9;
     shapes.node.style.setProperty("transform", `translate(${position.x}px, ${position.y}px)`);
     set(shapes.rect, { x: left, y: top, width, height });
     set(shapes.team, { x: left + size * 0.7, y: top + size * 0.8, width: 4, height: size * 2 });
     set(shapes.name, { x: left + size * 1.4, y: top + size * 1.75 });
     set(shapes.role, { x: left + size * 1.4, y: top + size * 2.85 });
-    setText(shapes.name, truncate(node.name, tight ? 5 : 9));
+    setText(shapes.name, truncate(node.name, isNarrow ? 5 : 9));
     setText(
       shapes.role,
       truncate(
-        tight ? words(roleOf(node)) : `${words(roleOf(node))} · ${text(view.team, "no team")}`,
-        tight ? 12 : Math.floor(width / (size * 0.5)),
+        isNarrow ? words(roleOf(node)) : `${words(roleOf(node))} · ${text(view.team, "no team")}`,
+        isNarrow ? 12 : Math.floor(width / (size * 0.5)),
       ),
     );
     const [queued, limit] = [number(view.queued), number(view.queue_limit)];
@@ -124,16 +124,16 @@ export class Drawing {
     set(shapes.fault, { x: 0, y: -top + size * 1.1, "text-anchor": "middle" });
     setText(
       shapes.fault,
-      broken.length > 1 ? `${broken.length} faults` : truncate(broken[0]?.[1] ?? "", 26),
+      faults.length > 1 ? `${faults.length} faults` : truncate(faults[0]?.[1] ?? "", 26),
     );
     set(shapes.mark, {
       transform: `translate(${-left - size * 0.5} ${top + size * 0.5}) scale(${size / 15})`,
-      visibility: broken.length > 0 ? "visible" : "hidden",
+      visibility: faults.length > 0 ? "visible" : "hidden",
     });
-    const icons = broken.map(([name]) => name).join();
+    const icons = faults.map(([name]) => name).join();
     if (shapes.icons !== icons) {
       shapes.icons = icons;
-      shapes.mark.replaceChildren(...(broken.length > 0 ? badge(broken[0][0]) : []));
+      shapes.mark.replaceChildren(...(faults.length > 0 ? badge(faults[0][0]) : []));
     }
     const load = `${count(view.queued)} queued, ${count(view.active)} active`;
     const label = `overlay ${node.name}, ${words(roleOf(node))}, ${words(node.health)}, ${load}`;
@@ -141,12 +141,12 @@ export class Drawing {
       "data-health": node.health,
       "data-team": text(view.team),
       "data-chosen": chosen,
-      "data-faulty": broken.length > 0,
-      "aria-label": `${label}${marked ? `, ${marked}` : ""}`,
+      "data-faulty": faults.length > 0,
+      "aria-label": `${label}${faultText ? `, ${faultText}` : ""}`,
     });
     setText(
       shapes.title,
-      `${node.name}: ${words(node.health)}\n${node.address}${marked ? `\n${marked}` : ""}`,
+      `${node.name}: ${words(node.health)}\n${node.address}${faultText ? `\n${faultText}` : ""}`,
     );
   }
 
@@ -160,20 +160,20 @@ export class Drawing {
       list(record(from.view).neighbours).some(
         (each) => Array.isArray(each) && text(each[0]) === to.name && each[1] === false,
       );
-    const dead =
+    const isDown =
       seesDown(one, other) ||
       seesDown(other, one) ||
       one.health === "unreachable" ||
       other.health === "unreachable";
-    const broken = isPartitioned(one, other);
-    set(shapes.node, { "data-dead": dead && !broken, "data-partitioned": broken });
+    const partitioned = isPartitioned(one, other);
+    set(shapes.node, { "data-dead": isDown && !partitioned, "data-partitioned": partitioned });
     set(shapes.mark, {
       transform: `translate(${(a.x + b.x) / 2} ${(a.y + b.y) / 2}) scale(${unit() / 15})`,
     });
-    const life = dead ? "no heartbeats" : "connected";
+    const status = isDown ? "no heartbeats" : "connected";
     setText(
       shapes.title,
-      `${one.name} – ${other.name}: ${broken ? "partitioned by a fault" : life}`,
+      `${one.name} – ${other.name}: ${partitioned ? "partitioned by a fault" : status}`,
     );
   }
 
@@ -209,11 +209,11 @@ export class Drawing {
     this.keyed.show(nodes.map((each) => [each.key, each]));
     enter(this.keyed.elements.values());
     if (jumped) this.flights.clear();
-    this.react(app, jumped);
+    this.animate(app, jumped);
   }
 
   /** Animates new actions and traces. */
-  react({ state, live }, jumped) {
+  animate({ state, live }, jumped) {
     if (this.knownActions !== state.actions) {
       const known = new Set(this.knownActions ?? state.actions);
       this.knownActions = state.actions;
@@ -230,7 +230,7 @@ export class Drawing {
     this.poll();
   }
 
-  /** Fetches the newest traces, and animates each once: they show the requests of other clients. */
+  /** Fetches the newest traces, and animates each once, to show the requests of other clients. */
   async poll() {
     if (document.hidden) return;
     this.polling = true;
@@ -262,9 +262,9 @@ export class Drawing {
       path(spans, this.app.state)
         .filter(([, to]) => to.startsWith("overlay/"))
         .map(([from, to]) => {
-          const deep = from !== null && depth.has(from) ? depth.get(from) + 1 : 0;
-          depth.set(to, deep);
-          return [name(from), name(to), deep];
+          const level = from !== null && depth.has(from) ? depth.get(from) + 1 : 0;
+          depth.set(to, level);
+          return [name(from), name(to), level];
         }),
     );
   }

@@ -25,7 +25,7 @@ pub(crate) struct OverlayChecks {
     no_silent_omission: Verdict,
     /// The processes by name, without their addresses.
     processes: BTreeMap<String, Process>,
-    /// When one of them last had another role, team or neighbour.
+    /// When the role, team or neighbours of a process last changed.
     changed_at: u64,
 }
 
@@ -61,14 +61,14 @@ impl Checks for OverlayChecks {
     fn observe(&mut self, time: Time, node: &Observation, changes: Changes, all: &Processes) {
         self.limits.observe(time, node, changes, all);
         let Some(view) = node.view.filter(|_| changes.view) else { return };
-        let Some(process) = process(view).filter(|process| process.id == node.name) else {
+        let Some(process) = parse_process(view).filter(|process| process.id == node.name) else {
             self.processes.remove(node.name);
             return;
         };
         let known = self.processes.get(node.name);
         if known != Some(&process) {
-            // The first view is valid since the start, because the process reads its configuration
-            // then.
+            // A process reads its configuration at its start, so its first view has been valid
+            // since then.
             let since = node.started.filter(|_| known.is_none()).unwrap_or(time.at);
             self.changed_at = self.changed_at.max(since.min(time.at));
             self.processes.insert(node.name.to_owned(), process);
@@ -84,7 +84,7 @@ impl Checks for OverlayChecks {
         let Some(root) = root.filter(|_| is_for_all && is_stable) else { return };
         let violation = match response.result.contains("-processed") {
             true => self.unreported(root, &response),
-            false => gap(&response),
+            false => find_gap(&response),
         };
         let violation =
             violation.map(|violation| format!("response at {}: {violation}", clock(time.at)));
@@ -103,17 +103,17 @@ impl OverlayChecks {
 }
 
 fn within_limits(view: &Value) -> Option<Result<(), String>> {
-    for (what, limit) in [("active", "active_limit"), ("queued", "queue_limit")] {
-        let (number, limit) = (field(view, what)?, field(view, limit)?);
-        if limit < number {
-            return Some(Err(format!("{number} {what} of {limit}")));
+    for (name, limit) in [("active", "active_limit"), ("queued", "queue_limit")] {
+        let (count, limit) = (field(view, name)?, field(view, limit)?);
+        if limit < count {
+            return Some(Err(format!("{count} {name} of {limit}")));
         }
     }
     Some(Ok(()))
 }
 
 /// Reads the configuration of a process from its view.
-fn process(view: &Value) -> Option<Process> {
+fn parse_process(view: &Value) -> Option<Process> {
     let neighbours = view["neighbours"].as_array()?.iter();
     let neighbours = neighbours.map(|neighbour| Some(neighbour[0].as_str()?.to_owned()));
     Some(Process {
@@ -159,8 +159,8 @@ pub(crate) fn unreported<'a>(
     unreported.map(|(process, _)| *process)
 }
 
-/// Returns an error if a part of the payload was neither processed nor reported as missing.
-fn gap(response: &Response) -> Option<String> {
+/// Describes the first range of the payload that was neither processed nor reported as missing.
+fn find_gap(response: &Response) -> Option<String> {
     let parts = response.visits.iter().filter_map(|visit| visit.part);
     let missing = response.missing.iter().filter_map(|missing| missing.part);
     let mut parts: Vec<_> = parts.chain(missing).collect();
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     const NO_SILENT_OMISSION: &str = "overlay/no-silent-omission";
-    const SIX: [(&str, &str, &str, &[&str]); 6] = [
+    const PROCESSES: [(&str, &str, &str, &[&str]); 6] = [
         ("A", "leader", "green", &["B", "E"]),
         ("B", "team_leader", "green", &["A", "C", "D"]),
         ("C", "worker", "green", &["B"]),
@@ -192,21 +192,21 @@ mod tests {
         ("F", "worker", "pink", &["E"]),
     ];
 
-    fn actor(index: usize, active: u64) -> ObservedNode {
-        let (name, role, team, neighbours) = SIX[index];
+    fn observed_node(index: usize, active: u64) -> ObservedNode {
+        let (name, role, team, neighbours) = PROCESSES[index];
         let neighbours = neighbours.iter().map(|name| json!([name, true])).collect::<Value>();
         let view = json!({ "id": name, "role": role, "team": team, "neighbours": neighbours,
             "active": active, "active_limit": 100, "queued": 0, "queue_limit": 200 });
         ObservedNode::new(&format!("overlay/{name}"), view)
     }
 
-    fn stage() -> CheckHarness {
-        let mut stage = CheckHarness::new(OverlayChecks::default());
-        (0..SIX.len()).for_each(|index| stage.observe(&actor(index, 0)));
-        stage
+    fn harness() -> CheckHarness {
+        let mut harness = CheckHarness::new(OverlayChecks::default());
+        (0..PROCESSES.len()).for_each(|index| harness.observe(&observed_node(index, 0)));
+        harness
     }
 
-    /// The response of these processes, such as `ABC`.
+    /// Builds a response. Each letter, as in `ABC`, names a visited or a missing process.
     fn response(visits: &str, missing: &str) -> Value {
         let visit = |name: char| {
             json!({ "process": name, "role": "", "team": "", "parent": "", "queued_us": 0,
@@ -219,10 +219,10 @@ mod tests {
     }
 
     #[track_caller]
-    fn checked(response: &Value) -> CheckHarness {
-        let mut stage = stage();
-        stage.checker.on_response(stage.at, response);
-        stage
+    fn check_response(response: &Value) -> CheckHarness {
+        let mut harness = harness();
+        harness.checker.on_response(harness.at, response);
+        harness
     }
 
     #[test]
@@ -231,18 +231,19 @@ mod tests {
         for (visits, missing) in
             [("ABCEFD", ""), ("ABCEF", "D"), ("ABC", "E"), ("ABCD", "EF"), ("BC", ""), ("EFD", "")]
         {
-            checked(&response(visits, missing)).assert_passed(NO_SILENT_OMISSION);
+            check_response(&response(visits, missing)).assert_passed(NO_SILENT_OMISSION);
         }
         for (visits, missing, unreported) in
             [("ABCEF", "", "D"), ("ABC", "DF", "E"), ("B", "", "C"), ("ABC", "", "E")]
         {
             let message = format!("{unreported} did not take part");
-            checked(&response(visits, missing)).assert_failed(NO_SILENT_OMISSION, &[&message]);
+            check_response(&response(visits, missing))
+                .assert_failed(NO_SILENT_OMISSION, &[&message]);
         }
         let mut green = response("ABC", "");
         green["team"] = "green".into();
-        checked(&green).assert_inconclusive(NO_SILENT_OMISSION);
-        checked(&json!({ "steps": 6, "failed": 0 })).assert_inconclusive(NO_SILENT_OMISSION);
+        check_response(&green).assert_inconclusive(NO_SILENT_OMISSION);
+        check_response(&json!({ "steps": 6, "failed": 0 })).assert_inconclusive(NO_SILENT_OMISSION);
     }
 
     #[test]
@@ -251,33 +252,33 @@ mod tests {
         split["result"] = "1 2 90".into();
         (split["visits"][2]["part"], split["visits"][4]["part"]) =
             (json!({ "offset": 0, "length": 30 }), json!({ "offset": 30, "length": 60 }));
-        checked(&split).assert_passed(NO_SILENT_OMISSION);
+        check_response(&split).assert_passed(NO_SILENT_OMISSION);
         split["visits"][4]["part"] = json!({ "offset": 60, "length": 30 });
-        checked(&split)
+        check_response(&split)
             .assert_failed(NO_SILENT_OMISSION, &["no process handled the bytes 30 to 59"]);
     }
 
     #[test]
     fn process_is_expected_once_its_configuration_is_stable() {
-        let mut stage = stage();
-        stage.checker.forget(stage.at, "overlay/D");
-        stage.checker.on_response(stage.at, &response("ABCEF", ""));
-        stage.assert_passed(NO_SILENT_OMISSION);
-        let mut late = actor(3, 0);
-        late.started = Some(stage.at);
-        stage.observe(&late);
-        stage.checker.on_response(stage.at + 9_000, &response("ABCEF", ""));
-        stage.assert_passed(NO_SILENT_OMISSION);
-        stage.checker.on_response(stage.at + 10_000, &response("ABCEF", ""));
-        stage.assert_failed(NO_SILENT_OMISSION, &["D did not take part"]);
+        let mut harness = harness();
+        harness.checker.forget(harness.at, "overlay/D");
+        harness.checker.on_response(harness.at, &response("ABCEF", ""));
+        harness.assert_passed(NO_SILENT_OMISSION);
+        let mut late = observed_node(3, 0);
+        late.started = Some(harness.at);
+        harness.observe(&late);
+        harness.checker.on_response(harness.at + 9_000, &response("ABCEF", ""));
+        harness.assert_passed(NO_SILENT_OMISSION);
+        harness.checker.on_response(harness.at + 10_000, &response("ABCEF", ""));
+        harness.assert_failed(NO_SILENT_OMISSION, &["D did not take part"]);
     }
 
     #[test]
     fn exceeded_limit_is_detected() {
-        let mut stage = stage();
-        stage.observe(&actor(0, 100));
-        stage.assert_passed("overlay/limits");
-        stage.observe(&actor(0, 101));
-        stage.assert_failed("overlay/limits", &["overlay/A: 101 active of 100"]);
+        let mut harness = harness();
+        harness.observe(&observed_node(0, 100));
+        harness.assert_passed("overlay/limits");
+        harness.observe(&observed_node(0, 101));
+        harness.assert_failed("overlay/limits", &["overlay/A: 101 active of 100"]);
     }
 }

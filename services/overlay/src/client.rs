@@ -44,7 +44,7 @@ pub struct Response {
     /// Whether the result is complete. A count or a digest is complete if every byte was processed,
     /// by any worker.
     pub complete: bool,
-    /// The processes that took part, in the order of the tree. The compat protocol has none.
+    /// The processes that took part, in the order of the tree. Empty in the compat protocol.
     pub visits: Vec<Visit>,
     /// The processes that did not take part.
     pub missing: Vec<Missing>,
@@ -175,7 +175,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The variant shows whether a retry can help.
+    /// The variant of [`Error`] shows whether a retry can help.
     pub async fn forward(
         &self,
         payload: Vec<u8>,
@@ -204,7 +204,7 @@ impl Client {
         }
     }
 
-    /// Returns the state of a process, which may be a legacy server.
+    /// Returns the load of the process, which may be a legacy server.
     ///
     /// # Errors
     ///
@@ -218,7 +218,7 @@ impl Client {
         }
     }
 
-    /// Returns the state of the process.
+    /// Returns the metrics of a native process.
     ///
     /// # Errors
     ///

@@ -59,7 +59,7 @@ impl Run for Overlay {
     }
 }
 
-/// Connects to the process with this name or address, or to the first leader that accepts.
+/// Connects to the process with this name or address, or to the first reachable leader.
 async fn connect(session: &Session, name: Option<&str>) -> Result<Client, Failure> {
     let nodes = match name {
         Some(name) => vec![session.node("overlay", name)?],

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::TWO_HOSTS;
 
-/// Limited because each request lists the processes that it has passed.
+/// The maximum number of processes, because each request lists the processes that it has passed.
 const PROCESS_LIMIT: usize = 256;
 
 #[derive(Clone, Debug, Deserialize)]
@@ -56,7 +56,7 @@ pub(crate) fn team<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Team, D
 }
 
 impl Config {
-    /// Reads a file, or the built-in one.
+    /// Reads a configuration file, or the built-in configuration if there is no path.
     pub(crate) fn read(path: Option<&Path>) -> anyhow::Result<Self> {
         let Some(path) = path else { return Self::parse(TWO_HOSTS) };
         let parsed = fs::read_to_string(path).map_err(anyhow::Error::from);
@@ -78,9 +78,9 @@ impl Config {
                 let (id, address) = entry.split_once('=')?;
                 let (host, port) = address.rsplit_once(':')?;
                 let host = host.trim_matches(['[', ']']);
-                let one = !host.is_empty() && !host.contains([' ', '=']);
+                let is_single_host = !host.is_empty() && !host.contains([' ', '=']);
                 let port: u16 = port.parse().ok().filter(|&port| port > 0)?;
-                one.then_some((id.trim(), host, port))
+                is_single_host.then_some((id.trim(), host, port))
             };
             let (id, host, port) = parse().with_context(|| {
                 format!("{entry}: expected ID=HOST:PORT, the port 1 to 65535, then a comma")
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn errors_name_the_invalid_field() {
         assert!(problem(r#"{"processes": {}}"#).contains("1 to 256"));
         for (from, to, expected) in [
             ("\"port\": 50051", "\"port\": 500510", "line 8"),

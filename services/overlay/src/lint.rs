@@ -6,16 +6,16 @@ use overlay_protocol::Role;
 
 use crate::config::Config;
 
-/// Returns the problems. Each one names the process. If there is no topology, the reason is the
-/// only one.
+/// Returns the problems, each with the name of its process. If the topology is invalid, returns
+/// only that error.
 pub(crate) fn lint(config: &Config) -> Vec<String> {
     if let Err(error) = config.topology() {
         return vec![format!("{error:#}")];
     }
-    let (mut problems, mut taken) = (Vec::new(), BTreeMap::new());
+    let (mut problems, mut address_owners) = (Vec::new(), BTreeMap::new());
     for (key, process) in &config.processes {
         let address = process.address();
-        if let Some(other) = taken.insert(address.clone(), key) {
+        if let Some(other) = address_owners.insert(address.clone(), key) {
             problems.push(format!("{key}: has the address {address} of {other}; give it another"));
         }
         for neighbour in &process.neighbors {
@@ -31,7 +31,7 @@ pub(crate) fn lint(config: &Config) -> Vec<String> {
     problems
 }
 
-/// Finds processes that no leader can reach, because they never get work.
+/// Finds processes that no leader can reach, and that therefore never get work.
 fn find_unreachable(config: &Config, problems: &mut Vec<String>) {
     let leaders = config.processes.iter().filter(|(_, process)| process.role == Role::Leader);
     let mut reached: BTreeSet<_> = leaders.map(|(key, _)| key).collect();

@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::lint::lint;
 use crate::service::{Calls, Metrics, Neighbours, Service};
 
-/// Raise this when old processes cannot understand the messages.
+/// The version of the messages. Increase it with every incompatible change.
 const VERSION: u32 = 1;
 
 chassis::settings! {
@@ -178,7 +178,7 @@ fn peers(
         let name = topology.process(id).name.clone();
         anyhow::Ok(Peer { id, address: config.process(&name)?.address(), name })
     };
-    // An id is the position in the list of processes, so all need the same list.
+    // An id is the position in the list of processes, so all processes need the same list.
     let cluster = topology.processes.values().map(|info| &*info.name).collect::<Vec<_>>().join(",");
     let seeds = Some(topology.processes.keys().copied().map(peer).collect::<Result<_, _>>()?);
     let identity = Identity { system: "overlay", version: VERSION, cluster, me: peer(me)?, seeds };

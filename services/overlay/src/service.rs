@@ -180,7 +180,7 @@ impl Service {
     }
 
     /// Starts a span for a request from a neighbour, as a child of the neighbour's span.
-    fn begin_span(&self, from: NodeId, message: &mut Message) {
+    fn start_span(&self, from: NodeId, message: &mut Message) {
         let Message::Request { request_id, task, .. } = message else { return };
         let span = self.telemetry.child_span("overlay request", SpanKind::Server, task.trace);
         if !span.is_none() {
@@ -193,14 +193,14 @@ impl Service {
     fn work(&self, request_id: RequestId, operation: Operation, part: Part) {
         let (inbox, calls) = (self.inbox.clone(), self.calls.clone());
         tokio::spawn(async move {
-            // The limit is the number of processors. Waiting requests may expire.
+            // There is one permit per processor. A request may expire while it waits for one.
             let _permit = calls.workers.acquire().await;
             let working = tokio::task::spawn_blocking(move || work::work(operation, &part));
             match working.await {
                 Ok(result) => {
                     inbox.put(Input::Request(Request::WorkDone(request_id, result))).await;
                 }
-                // The request expires and reports this part as late.
+                // The request expires and reports this part as timed out.
                 Err(error) => warn!(%error, "work failed"),
             }
         });
@@ -228,7 +228,7 @@ impl EffectHandler<Overlay> for Service {
             warn!(from = self.name(from), problem, "ignored an invalid message");
             return false;
         }
-        self.begin_span(from, message);
+        self.start_span(from, message);
         if let Message::Cancel(request_id) = message {
             self.calls.spans.end((from, *request_id), |span| span.fail("cancelled".into()));
         }
@@ -298,7 +298,7 @@ impl OverlayNode for Service {
         let task = Task {
             operation: Operation::Process,
             teams: self.teams(None)?,
-            // Its response has no field for a detour.
+            // The compat response has no field for a detour.
             detour: false,
             part: Part::whole(payload.into()),
             timeout,

@@ -14,13 +14,13 @@ pub fn work(operation: Operation, part: &Part) -> WorkResult {
 
 fn count(bytes: &[u8]) -> WordCount {
     let mut count = WordCount { bytes: bytes.len() as u64, ..WordCount::default() };
-    let mut inside = false;
+    let mut is_inside_word = false;
     for byte in bytes {
         // In the C locale, `wc` treats a vertical tab as white space.
-        let space = byte.is_ascii_whitespace() || *byte == 0x0b;
+        let is_space = byte.is_ascii_whitespace() || *byte == 0x0b;
         count.lines += u64::from(*byte == b'\n');
-        count.words += u64::from(!space && !inside);
-        inside = !space;
+        count.words += u64::from(!is_space && !is_inside_word);
+        is_inside_word = !is_space;
     }
     count
 }
@@ -85,11 +85,11 @@ pub fn digest(total: u64, subtrees: &[SubtreeHash]) -> Option<[u8; 32]> {
         return None;
     }
     let (left, right) = halves(whole);
-    let (left, right) = (value(left, subtrees)?, value(right, subtrees)?);
+    let (left, right) = (chaining_value(left, subtrees)?, chaining_value(right, subtrees)?);
     Some(*merge_subtrees_root(&left, &right, Mode::Hash).as_bytes())
 }
 
-fn value(tree: Range, subtrees: &[SubtreeHash]) -> Option<ChainingValue> {
+fn chaining_value(tree: Range, subtrees: &[SubtreeHash]) -> Option<ChainingValue> {
     if let Some(subtree) = subtrees.iter().find(|subtree| subtree.range == tree) {
         return Some(subtree.value);
     }
@@ -97,7 +97,11 @@ fn value(tree: Range, subtrees: &[SubtreeHash]) -> Option<ChainingValue> {
         return None;
     }
     let (left, right) = halves(tree);
-    Some(merge_subtrees_non_root(&value(left, subtrees)?, &value(right, subtrees)?, Mode::Hash))
+    Some(merge_subtrees_non_root(
+        &chaining_value(left, subtrees)?,
+        &chaining_value(right, subtrees)?,
+        Mode::Hash,
+    ))
 }
 
 #[cfg(test)]

@@ -51,9 +51,10 @@ async fn forward(mut client: Client) -> Result<(), Failure> {
     let mut connection = None;
     while client.next().await {
         let words = *WORDS.choose(&mut client.random).expect("there are some");
-        let (operation, action) = *OPERATIONS.choose(&mut client.random).expect("there are some");
-        let (team, workers) = *TEAMS.choose(&mut client.random).expect("there are some");
-        let input = json!({ "operation": operation, "team": team, "words": words });
+        let (operation_name, operation) =
+            *OPERATIONS.choose(&mut client.random).expect("there are some");
+        let (team_name, team) = *TEAMS.choose(&mut client.random).expect("there are some");
+        let input = json!({ "operation": operation_name, "team": team_name, "words": words });
         let call = client.begin("forward", input);
         let connected = match connection.take() {
             Some(connected) => Ok(connected),
@@ -66,7 +67,7 @@ async fn forward(mut client: Client) -> Result<(), Failure> {
                 continue;
             }
         };
-        match connected.forward(payload(words).into(), action, workers, deadline).await {
+        match connected.forward(payload(words).into(), operation, team, deadline).await {
             Ok(response) => {
                 let visits: Vec<_> = response.visits.iter().map(|visit| &visit.process).collect();
                 let missing: Vec<_> = response.missing.iter().map(|it| &it.process).collect();
@@ -89,7 +90,8 @@ fn payload(words: u64) -> String {
         .collect()
 }
 
-/// Every process of the wanted teams took part, is named as missing, or is behind a missing one.
+/// Checks that every process of the requested teams took part, is named as missing, or is behind a
+/// missing one.
 fn check_missing_reported(history: &History) -> CheckResult {
     let processes = Config::parse(TWO_HOSTS).expect("it is valid").processes;
     let title = "A response is complete, or lists the missing processes";
@@ -115,9 +117,10 @@ fn check_missing_reported(history: &History) -> CheckResult {
             return Err(format!("{unexpected} took part, but should not have"));
         }
         // The leader only forwards.
-        let done = response["result"].as_str().unwrap_or_default().split(['|', ';']);
-        let done: BTreeSet<_> = done.filter_map(|part| part.strip_suffix("-processed")).collect();
-        match visits.iter().find(|name| !done.contains(*name) && **name != "A") {
+        let processed = response["result"].as_str().unwrap_or_default().split(['|', ';']);
+        let processed: BTreeSet<_> =
+            processed.filter_map(|part| part.strip_suffix("-processed")).collect();
+        match visits.iter().find(|name| !processed.contains(*name) && **name != "A") {
             Some(process) => Err(format!("{process} took part, and its result is missing")),
             None => Ok(()),
         }

@@ -9,9 +9,9 @@ import { links, nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { number, record, text } from "/page/values.js";
 
-/** The duration of each of the four steps of a number. */
+/** The duration of each of the four hops in the animation of a number. */
 const STEP_MS = 330;
-/** The columns, as parts of the width. */
+/** The positions of the columns, as fractions of the width. */
 const COLUMNS = { source: 0.13, master: 0.48, worker: 0.86 };
 
 const roleOf = (node) => node.role.replace("pipeline-", "");
@@ -60,8 +60,8 @@ export class Drawing {
     this.layOut(nodes, width, unit());
     if (this.drawn !== app.state.nodes || this.chosen !== app.chosen) {
       Object.assign(this, { drawn: app.state.nodes, chosen: app.chosen });
-      const own = [...links(app.state)].filter(([, [one]]) => one.system === "pipeline");
-      this.links.show(new Map(own), this.positions, app.chosen);
+      const pipelineLinks = [...links(app.state)].filter(([, [one]]) => one.system === "pipeline");
+      this.links.show(new Map(pipelineLinks), this.positions, app.chosen);
     }
     this.keyed.show(nodes.map((each) => [each.key, each]));
     enter(this.keyed.elements.values());
@@ -151,15 +151,15 @@ export class Drawing {
 /** The two lines below a process. */
 function describe(node) {
   const view = record(node.view);
-  const of = {
+  const byRole = {
     source: ["source", `${count(view.sent)} sent`],
     master: [text(view.role, "master"), `${count(view.reported)} reported`],
     worker: ["worker", `${count(view.squared)} squared`],
     registry: ["registry", `${count(view.reported)} results`],
   };
-  const [role, detail] = of[roleOf(node)] ?? [roleOf(node), ""];
-  const was = node.health === "unreachable" ? "was " : "";
-  return { role: was + role, detail: node.view ? detail : "" };
+  const [role, detail] = byRole[roleOf(node)] ?? [roleOf(node), ""];
+  const prefix = node.health === "unreachable" ? "was " : "";
+  return { role: prefix + role, detail: node.view ? detail : "" };
 }
 
 function legend() {

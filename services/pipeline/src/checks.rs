@@ -13,22 +13,22 @@ pub(crate) fn all() -> Box<dyn Checks> {
         (
             "pipeline/outcomes",
             "A running master loses no number: each has one result, reported or rejected",
-            has_outcomes,
+            has_no_lost_numbers,
         ),
     ]);
     let epochs = Verdict::new("pipeline/epochs", "Each epoch has one master");
-    Box::new(Pipeline { views, epochs, masters: BTreeMap::new() })
+    Box::new(PipelineChecks { views, epochs, masters: BTreeMap::new() })
 }
 
 fn is_square(view: &Value) -> Option<Result<(), String>> {
     let last = view.get("last").filter(|last| last.is_object())?;
     let parse = |name| last[name].as_str()?.parse::<BigInt>().ok();
     let (number, square) = (parse("number")?, parse("square")?);
-    let wrong = || format!("result {}: {number}² is not {square}", last["index"]);
-    Some(if &number * &number == square { Ok(()) } else { Err(wrong()) })
+    let reason = || format!("result {}: {number}² is not {square}", last["index"]);
+    Some(if &number * &number == square { Ok(()) } else { Err(reason()) })
 }
 
-fn has_outcomes(view: &Value) -> Option<Result<(), String>> {
+fn has_no_lost_numbers(view: &Value) -> Option<Result<(), String>> {
     let received = field(view, "received")?;
     let outcomes = field(view, "reported")? + field(view, "rejected")?;
     // One number may be in progress.
@@ -37,14 +37,14 @@ fn has_outcomes(view: &Value) -> Option<Result<(), String>> {
 }
 
 #[derive(Debug)]
-struct Pipeline {
+struct PipelineChecks {
     views: ViewChecks,
     epochs: Verdict,
     /// The epoch of each master that is active.
     masters: BTreeMap<String, u64>,
 }
 
-impl Checks for Pipeline {
+impl Checks for PipelineChecks {
     fn observe(&mut self, time: Time, node: &Observation, changes: Changes, all: &Processes) {
         self.views.observe(time, node, changes, all);
         self.masters.remove(node.key);
@@ -85,7 +85,8 @@ mod tests {
         assert!(is_square(&last("145")).is_some_and(|result| result.is_err()));
         assert_eq!(is_square(&json!({ "last": null })), None);
         let master = |received| json!({ "received": received, "reported": 3, "rejected": 1 });
-        let passed = [3, 4, 5, 6].map(|it| has_outcomes(&master(it)).is_some_and(|it| it.is_ok()));
+        let passed =
+            [3, 4, 5, 6].map(|it| has_no_lost_numbers(&master(it)).is_some_and(|it| it.is_ok()));
         assert_eq!(passed, [false, true, true, false]);
     }
 }

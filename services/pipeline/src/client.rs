@@ -98,7 +98,7 @@ impl Client {
         Ok(response.await?.into_iter().flat_map(squares).collect())
     }
 
-    /// The results after this index, as they are reported. Ends when the registry stops.
+    /// The results after this index, as they are reported. The stream ends when the registry stops.
     pub(crate) async fn follow(
         &self,
         after: u64,

@@ -116,7 +116,7 @@ impl Run for Pipeline {
     }
 }
 
-/// A node that the user named with `--endpoints` has its address as its id.
+/// Whether the user passed `--endpoints`. Each node then has its address as its id.
 fn has_endpoints(session: &Session) -> bool {
     session.nodes("pipeline").iter().any(|node| node.id == node.address)
 }

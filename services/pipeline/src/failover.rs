@@ -90,7 +90,8 @@ impl Failover {
         self.results.back().map_or(0, |square| square.index)
     }
 
-    /// Adds the next result. The last one may arrive again, if the response to the master was lost.
+    /// Adds the next result. A repeat of the last one is accepted, because the response to the
+    /// master may have been lost.
     ///
     /// # Errors
     ///

@@ -17,7 +17,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a process that stops waits for the registry.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Registers a process, if there is a registry, and sends heartbeats until its work has ended.
+/// Registers a process, if there is a registry, and sends heartbeats until `work` completes.
 /// `epoch` becomes the current epoch while the process is the active master, and is 0 otherwise.
 pub(crate) async fn send_during<A>(
     work: impl Future<Output = A>,

@@ -4,8 +4,8 @@
 //! A source sends random numbers, masters hand them to workers, and workers return their squares. A
 //! registry tracks which processes are alive, and elects one active master.
 //!
-//! `README.md` lists the six parts and their files. `wire.rs` translates between our types and the
-//! gRPC messages, and `registry.rs` keeps the state of the registry on disk.
+//! `README.md` lists the six parts and their files. `wire.rs` translates between the domain types
+//! and the gRPC messages, and `registry.rs` keeps the state of the registry on disk.
 
 mod checks;
 pub mod client;
@@ -36,7 +36,7 @@ pub use self::workload::WORKLOAD;
 /// How long a client or a server may take for one message.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The page in the console.
+/// The panel in the console.
 pub static PANEL: Panel = Panel {
     system: "pipeline",
     title: "Pipeline",

@@ -1,5 +1,5 @@
 //! Part 3, the master: it takes a number from the source, assigns it to a worker, and reports the
-//! result. It has one number at a time, so a crash loses at most one.
+//! result. It handles one number at a time, so a crash loses at most one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub(crate) async fn request_square(
     let exchange = async {
         let (mut stream, task) = (TcpStream::connect(address).await?, format!("{number}\n"));
         stream.write_all(task.as_bytes()).await?;
-        // The margin is for an error message.
+        // The limit leaves room for an error message.
         read_number(stream, 2 * task.len() + 1024).await
     };
     timeout(deadline, exchange).await.context("no response in time")?
@@ -104,8 +104,9 @@ impl Master {
         }
     }
 
-    /// Works on one number after another while this is the active master. `granted_epoch` is then
-    /// the current epoch, and otherwise 0. Returns after shutdown, with no number in progress.
+    /// Works on one number after another while this is the active master. `granted_epoch` is the
+    /// current epoch while it is active, and 0 otherwise. Returns after shutdown, with no number in
+    /// progress.
     pub(crate) async fn work(
         mut self,
         granted_epoch: watch::Receiver<u64>,
@@ -114,7 +115,7 @@ impl Master {
     ) -> anyhow::Result<()> {
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut epoch, mut last, mut is_active) = (0, 0, false);
+        let (mut epoch, mut last_index, mut is_active) = (0, 0, false);
         loop {
             tokio::select! {
                 biased;
@@ -129,15 +130,16 @@ impl Master {
                 let is_elected = members.iter().any(|it| it.id == self.id && it.epoch == granted);
                 // No master of an earlier epoch can add a result any more.
                 let Ok(results) = self.registry.results().await else { continue };
-                last = results.last().map_or(0, |square| square.index);
+                last_index = results.last().map_or(0, |square| square.index);
                 (epoch, is_active) = (granted, granted > 0 && is_elected);
                 if is_active {
-                    self.events.publish(&format!("resumes after result {last}, in epoch {epoch}"));
+                    self.events
+                        .publish(&format!("resumes after result {last_index}, in epoch {epoch}"));
                 }
             }
             if is_active && let Some(number) = self.receive().await {
-                is_active = self.process(number, epoch, last + 1).await;
-                last += 1;
+                is_active = self.process(number, epoch, last_index + 1).await;
+                last_index += 1;
             }
             let role = if is_active { "active" } else { "standby" };
             self.view.send_modify(|view| (view.role, view.epoch) = (role, epoch));

@@ -67,7 +67,7 @@ pub(crate) struct Members {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Entry {
     member: Member,
-    /// A process that was replaced by another one with its id cannot renew.
+    /// Distinguishes processes with the same id, so that a replaced one cannot renew.
     registration: u64,
     /// The last heartbeat. After a restart of the registry every member gets its full TTL again.
     #[serde(skip, default = "Instant::now")]
@@ -77,8 +77,9 @@ struct Entry {
 impl Members {
     /// Adds a process that has started. Returns the number of its registration.
     ///
-    /// It replaces a member with its id only if that one has missed a heartbeat, or has the same
-    /// address, where only one process can listen. So a new process cannot displace a live master.
+    /// An existing member with the same id is replaced only if it has missed a heartbeat, or if it
+    /// has the same address, which proves a restart. So a new process cannot displace a live
+    /// master.
     pub(crate) fn register(&mut self, member: Member, now: Instant) -> Result<u64, RegisterError> {
         match self.entries.get(&member.id) {
             None if self.entries.len() >= MEMBERS_LIMIT => return Err(RegisterError::Full),
@@ -111,7 +112,7 @@ impl Members {
             entry.last_heartbeat = now;
             return true;
         }
-        // These nodes must leave room for masters and workers.
+        // Legacy nodes must leave room for masters and workers.
         if self.entries.len() >= MEMBERS_LIMIT / 2 {
             return false;
         }

@@ -186,7 +186,7 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     let tcp = chassis.listen_tcp(address, move |stream, _| sender.clone().send(stream)).await?;
 
     let shared_tls = chassis.connector.tls().filter(|_| settings.certificate.is_none()).cloned();
-    let (own, certificate) = match (settings.certificate, settings.key) {
+    let (own_tls, certificate) = match (settings.certificate, settings.key) {
         (None, None) => tls::self_signed()?,
         (Some(certificate), Some(key)) => tls::from_files(&certificate, &key)
             .with_context(|| format!("PIPELINE_CERTIFICATE={certificate} PIPELINE_KEY={key}"))?,
@@ -195,7 +195,7 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     member.labels.insert("certificate".to_owned(), certificate);
     let sender = source.clone();
     let tls = chassis.listen_tcp(tls_address, move |stream, _| {
-        let config = shared_tls.as_ref().map_or_else(|| own.clone(), Tls::public_server);
+        let config = shared_tls.as_ref().map_or_else(|| own_tls.clone(), Tls::public_server);
         sender.clone().send_by_tls(stream, config)
     });
     let tls = tls.await?;

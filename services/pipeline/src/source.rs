@@ -50,7 +50,7 @@ impl Source {
         }
     }
 
-    /// Does the same over TLS.
+    /// Sends a number over TLS.
     pub(crate) async fn send_by_tls(self, stream: TcpStream, config: Arc<ServerConfig>) {
         match tls::accept(stream, config).await {
             Ok(stream) => self.send(stream).await,

@@ -1,4 +1,4 @@
-//! Translates between our types and those of the gRPC messages.
+//! Translates between the domain types and the gRPC messages.
 
 use proto::ensemble::membership::v1 as membership;
 use proto::ensemble::pipeline::v1 as pipeline;

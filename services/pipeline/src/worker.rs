@@ -14,10 +14,10 @@ use crate::IO_TIMEOUT;
 
 /// How long a client may take to send the first digit, so that a person can type it.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A legacy master (`docs/origin.md`) sends no line break, so this time without data ends a number
-/// too.
+/// A legacy master (`docs/origin.md`) sends no line break, so a number also ends after this long
+/// without data.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
-/// A longer number may arrive in several TCP segments, so it must end with a line break.
+/// A number of more bytes may arrive in several TCP segments, so it must end with a line break.
 const SEGMENT_BYTES: usize = 1024;
 
 /// Squares numbers. Clones share their view.
@@ -31,7 +31,7 @@ pub(crate) struct View {
     max_digits: usize,
     /// Numbers squared since the start.
     squared: u64,
-    /// Requests that were not a number.
+    /// Requests that did not contain a valid number.
     rejected: u64,
 }
 

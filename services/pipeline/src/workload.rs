@@ -50,7 +50,7 @@ async fn follow(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Draws an operation and its input.
+/// Returns a random operation and its input.
 fn request(random: &mut StdRng) -> (&'static str, Value) {
     ("assign", json!({ "number": random.random::<i64>().to_string() }))
 }
@@ -78,7 +78,7 @@ fn number(value: &Value) -> Option<BigInt> {
 fn check_squares(history: &History) -> CheckResult {
     let title = "Every response is the square of its number";
     history.check_responses("pipeline/correct-squares", title, |input, response| {
-        // A result contains its number.
+        // A `result` operation has no input, so its number is in the response.
         let number = number(input).or_else(|| number(response)).unwrap_or_default();
         let square = response.as_str().or_else(|| response["square"].as_str()).unwrap_or_default();
         let is_correct = square == (&number * &number).to_string();

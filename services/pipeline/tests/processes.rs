@@ -61,7 +61,7 @@ impl Node {
         Self { process: Process::start(binary, variables), address, tls_address, side }
     }
 
-    /// Runs a command with this process alone.
+    /// Runs a command against this process only.
     async fn run(&self, line: &str) -> CommandOutput {
         Shell::new(&pipeline::COMMANDS, from_ref(&self.side)).succeed(line).await
     }
@@ -87,7 +87,7 @@ impl Pipeline {
         Node::start(binary, id, &self.registry.side, &self.directory)
     }
 
-    /// Registers a server of the test itself.
+    /// Registers a listener that the test itself serves.
     async fn register(&self, role: &str, server: &TcpListener) {
         let (id, role) = (role.to_owned(), role.to_owned());
         let address = server.local_addr().expect("an address").to_string();
@@ -96,7 +96,7 @@ impl Pipeline {
     }
 
     /// Registers a source that sends 1, 2, 3 and so on.
-    async fn count(&self) {
+    async fn add_counting_source(&self) {
         let server = TcpListener::bind("127.0.0.1:0").expect("a port");
         self.register("source", &server).await;
         thread::spawn(move || {
@@ -107,16 +107,16 @@ impl Pipeline {
         });
     }
 
-    /// Waits until the members are as wanted.
-    async fn members<A>(&self, wanted: impl Fn(&[Member]) -> Option<A>) -> A {
-        let poll = async || wanted(&self.client.members().await.expect("it responds"));
+    /// Waits until the members meet the condition.
+    async fn wait_for_members<A>(&self, condition: impl Fn(&[Member]) -> Option<A>) -> A {
+        let poll = async || condition(&self.client.members().await.expect("it responds"));
         until(&self.registry.process, poll).await
     }
 
-    /// Waits until the results are as wanted.
-    async fn results(&self, wanted: impl Fn(&[Square]) -> bool) {
+    /// Waits until the results meet the condition.
+    async fn wait_for_results(&self, condition: impl Fn(&[Square]) -> bool) {
         let poll =
-            async || wanted(&self.client.results().await.expect("it responds")).then_some(());
+            async || condition(&self.client.results().await.expect("it responds")).then_some(());
         until(&self.registry.process, poll).await;
     }
 }
@@ -157,12 +157,13 @@ async fn legacy_programs_and_commands_are_served() {
     let pipeline = Pipeline::start();
     let source = pipeline.add(SOURCE, "source");
     let worker = pipeline.add(WORKER, "worker");
-    pipeline.members(|members| (members.len() == 2).then_some(())).await;
+    pipeline.wait_for_members(|members| (members.len() == 2).then_some(())).await;
     for _ in 0..2 {
         let mut node = TcpStream::connect(&pipeline.registry.address).expect("connected");
         node.write_all(b"Heartbeat").expect("sent");
     }
-    let members = pipeline.members(|members| (members.len() == 3).then(|| members.to_vec())).await;
+    let members =
+        pipeline.wait_for_members(|members| (members.len() == 3).then(|| members.to_vec())).await;
     assert_eq!((&*members[0].id, members[0].state), ("127.0.0.1", State::Alive));
 
     assert!(is_number(&receive(&mut TcpStream::connect(&source.address).expect("connected"))));
@@ -192,7 +193,7 @@ async fn legacy_programs_and_commands_are_served() {
     assert!(shell.fail(&trusting, 1).await.contains("certificate"));
 
     let master = pipeline.add(MASTER, "master");
-    pipeline.results(|results| !results.is_empty()).await;
+    pipeline.wait_for_results(|results| !results.is_empty()).await;
     let duplicate = pipeline.add(MASTER, "master").process;
     until(&duplicate, async || duplicate.log().contains("set another PIPELINE_ID").then_some(()))
         .await;
@@ -205,7 +206,7 @@ async fn legacy_programs_and_commands_are_served() {
 #[tokio::test]
 async fn certificates_of_a_directory_are_reloaded() {
     let directory = tempfile::tempdir().expect("a directory");
-    let certify = || {
+    let write_certificate = || {
         let generated =
             rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
         let (key, certificate) = (generated.signing_key.serialize_pem(), generated.cert.pem());
@@ -215,7 +216,7 @@ async fn certificates_of_a_directory_are_reloaded() {
         }
         certificate
     };
-    let mut certificate = certify();
+    let mut certificate = write_certificate();
     let [address, tls_address, side, registry] = [(); 4].map(|()| free_address());
     let variables = [
         ("PIPELINE_ADDRESS", &*address),
@@ -227,14 +228,14 @@ async fn certificates_of_a_directory_are_reloaded() {
     let source = Process::start(SOURCE, variables);
     for _ in 0..2 {
         until(&source, async || receive_by_tls(&tls_address, &certificate).ok()).await;
-        certificate = certify();
+        certificate = write_certificate();
     }
 }
 
 #[tokio::test]
 async fn worker_that_times_out_gets_later_numbers() {
     let pipeline = Pipeline::start();
-    pipeline.count().await;
+    pipeline.add_counting_source().await;
     let slow = TcpListener::bind("127.0.0.1:0").expect("a port");
     pipeline.register("worker", &slow).await;
     thread::spawn(move || {
@@ -249,7 +250,9 @@ async fn worker_that_times_out_gets_later_numbers() {
     });
     let _other = pipeline.add(WORKER, "other");
     let _master = pipeline.add(MASTER, "master");
-    pipeline.results(|results| results.iter().any(|square| square.worker == "worker")).await;
+    pipeline
+        .wait_for_results(|results| results.iter().any(|square| square.worker == "worker"))
+        .await;
     // A number that is lost or squared twice would shift all that follow.
     for Square { index, number, .. } in pipeline.client.results().await.expect("it responds") {
         assert_eq!(number, index.to_string());

@@ -67,8 +67,8 @@ async fn serve_lines(address: SocketAddr) -> anyhow::Result<()> {
 }
 
 async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
-    let (rounds, length) = if quick { (3, 0.2) } else { (15, 1.0) };
-    let length = Duration::from_secs_f64(length);
+    let (rounds, duration) = if quick { (3, 0.2) } else { (15, 1.0) };
+    let duration = Duration::from_secs_f64(duration);
     let [address, side_address, peer_address] = free_addresses();
     let mut command = Command::new(env!("CARGO_BIN_EXE_primes-server"));
     command.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on");
@@ -81,7 +81,7 @@ async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
     let mut sides = [(address, Rounds::new(&ours)), (peer_address, Rounds::new(&peer))];
     for _ in 0..rounds {
         for (address, rounds) in &mut sides {
-            rounds.run(round(*address, length)).await?;
+            rounds.run(round(*address, duration)).await?;
         }
     }
     let [(_, ours), (_, peer)] = sides;
@@ -94,8 +94,8 @@ async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
     Ok(vec![section])
 }
 
-async fn round(address: SocketAddr, length: Duration) -> anyhow::Result<Tally> {
-    let end = Instant::now() + length;
+async fn round(address: SocketAddr, duration: Duration) -> anyhow::Result<Tally> {
+    let end = Instant::now() + duration;
     let mut clients = JoinSet::new();
     for _ in 0..CLIENTS {
         let mut stream = TcpStream::connect(address).await?;
@@ -114,5 +114,5 @@ async fn round(address: SocketAddr, length: Duration) -> anyhow::Result<Tally> {
             tally
         });
     }
-    Tally::collect(clients, length).await
+    Tally::collect(clients, duration).await
 }

@@ -7,7 +7,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The maximum size of a response. Ours are shorter, even if they quote the request.
+/// The maximum size of a response. Those of the native server are shorter, even if they quote the
+/// request.
 const MAX_RESPONSE_BYTES: usize = 4096;
 /// The responses of the course document (`docs/origin.md`). Legacy servers send no newline.
 const COMPAT_RESPONSES: [&str; 2] = ["is prime", "is not prime"];

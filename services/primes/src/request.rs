@@ -105,13 +105,13 @@ mod tests {
 
     #[test]
     fn other_lines_are_rejected_with_the_reason() {
-        let wrong = "is not a whole number; send digits such as 15492781";
+        let reason = "is not a whole number; send digits such as 15492781";
         for line in ["", "abc", "-7", "+7", "1 2", "7.0", "explain", "explain x"] {
-            assert_eq!(response(line), format!("{line:?} {wrong}"));
+            assert_eq!(response(line), format!("{line:?} {reason}"));
         }
         let too_long = "1".repeat(MAX_DIGITS + 1);
         assert_eq!(response(&too_long), "the number is too long; send at most 1000 digits");
-        let beyond = "explain 18446744073709551616";
-        assert_eq!(response(beyond), "explain takes numbers up to 18446744073709551615");
+        let too_large = "explain 18446744073709551616";
+        assert_eq!(response(too_large), "explain takes numbers up to 18446744073709551615");
     }
 }

@@ -15,7 +15,7 @@ chassis::settings! {
         /// The port for health, metrics and observers. If this is not set and the default is in
         /// use, any free port is taken, so that several servers can run on one machine.
         side_port: u16 = "50132",
-        /// The address or name of this machine that both ports belong to.
+        /// The address or host name on which both ports listen.
         host: String = "127.0.0.1",
         /// The name of this node in the console.
         id: String = "1",
@@ -46,9 +46,9 @@ fn address(environment: &Environment, port: fn(&Settings) -> u16) -> anyhow::Res
 
 async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
-    let is_default =
+    let uses_default_side_port =
         chassis.environment.get("PRIMES_SIDE_PORT").is_none() && chassis.common.listen.is_none();
-    if is_default {
+    if uses_default_side_port {
         chassis.listen_on_any_port().await?;
     }
     let address = address(&chassis.environment, |settings| settings.port)?;

@@ -36,7 +36,7 @@ pub(crate) struct View {
     rejected: u64,
     /// Large numbers that wait for a worker.
     waiting: u64,
-    /// Large numbers that a worker tests.
+    /// Large numbers that are being tested.
     testing: u64,
 }
 
@@ -91,19 +91,19 @@ impl Server {
             }
             let newline = input.iter().rposition(|&byte| byte == b'\n');
             sends_newlines |= newline.is_some();
-            let complete = match newline {
+            let complete_bytes = match newline {
                 _ if received == 0 => input.len(),
                 Some(last) => last + 1,
                 None => 0,
             };
             // The responses to pipelined requests are sent in one write.
-            for line in input[..complete].split_inclusive(|&byte| byte == b'\n') {
+            for line in input[..complete_bytes].split_inclusive(|&byte| byte == b'\n') {
                 responses += &self.handle(&String::from_utf8_lossy(line)).await;
                 responses += if line.ends_with(b"\n") { "\n" } else { "" };
             }
             stream.write_all(responses.as_bytes()).await?;
             responses.clear();
-            input.drain(..complete);
+            input.drain(..complete_bytes);
             // The beginning of a line that is too long is enough to reject it.
             input.truncate(MAX_LINE_BYTES);
         }

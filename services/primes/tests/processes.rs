@@ -1,4 +1,5 @@
-//! Tests a real server on loopback, with our client, a legacy client, and many clients at once.
+//! Tests a real server on loopback, with the native client, a legacy client, and many clients at
+//! once.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ impl Server {
         let port = |address: &str| address.rsplit(':').next().expect("a port").to_owned();
         let ports = [("PRIMES_PORT", port(&address)), ("PRIMES_SIDE_PORT", port(&side_address))];
         let process = Process::start(env!("CARGO_BIN_EXE_primes-server"), ports);
-        // It opens the side port last.
+        // The server opens the side port last.
         until(&process, async || TcpStream::connect(&side_address).await.ok()).await;
         Self { process, address, side_address }
     }
@@ -108,7 +109,7 @@ async fn interrupted_server_stops_although_clients_are_connected() {
     server.process.signal(Signal::INT);
     assert!(server.process.wait_for_exit(DEADLINE).await.success());
     assert_eq!(stream.read(&mut [0]).await.expect("closed in order"), 0);
-    assert!(!server.process.log().contains("cut"), "{}", server.process.log());
+    assert!(!server.process.log().contains("shutdown deadline"), "{}", server.process.log());
 }
 
 #[tokio::test]

@@ -50,8 +50,8 @@ export class Log {
     nodes.forEach((node, at) => {
       const row = this.rows[at];
       const isLeader = node === leader;
-      if (row.node === node && row.from === window.from && row.leads === isLeader) return;
-      Object.assign(row, { node, from: window.from, leads: isLeader });
+      if (row.node === node && row.from === window.from && row.isLeader === isLeader) return;
+      Object.assign(row, { node, from: window.from, isLeader });
       const view = views[at];
       set(row.name, {
         class: isLeader ? "log-name leads" : "log-name",
@@ -59,15 +59,15 @@ export class Log {
       });
       setText(row.name, truncate(node.name, width < size * 30 ? 4 : 7));
       setText(row.end, view.seen ? count(view.last) : "–");
-      const [kind, label, title] = earlier(view, Math.min(window.from - 1, view.last));
+      const [kind, label, title] = summarizeEarlier(view, Math.min(window.from - 1, view.last));
       set(row.early, { class: `cell ${kind}` });
       setText(row.earlyText, label);
       setText(row.earlyTitle, title);
       row.cells.forEach((rect, column) => {
         const index = window.from + column;
         const state = view.seen && index <= window.to ? cell(view, index) : "absent";
-        if (row.kinds[column] === state) return;
-        row.kinds[column] = state;
+        if (row.states[column] === state) return;
+        row.states[column] = state;
         rect.setAttribute("class", `cell ${state}`);
       });
     });
@@ -79,7 +79,7 @@ export class Log {
       if (column < 0) continue;
       setText(
         rect.firstChild,
-        `${row.node.name}: entry ${row.from + column} is ${DESCRIPTIONS[row.kinds[column]]}`,
+        `${row.node.name}: entry ${row.from + column} is ${DESCRIPTIONS[row.states[column]]}`,
       );
     }
   }
@@ -115,7 +115,7 @@ export class Log {
           y: middle,
           dy: "0.35em",
         }),
-        kinds: [],
+        states: [],
         cells: Array.from({ length: fit }, (_, column) =>
           svg(
             "rect",
@@ -134,7 +134,7 @@ export class Log {
 }
 
 /** How to draw the entries before the first column: the kind, the label and the tooltip. */
-function earlier(view, last) {
+function summarizeEarlier(view, last) {
   const [kind, label, title] =
     view.snapshot > 0
       ? [

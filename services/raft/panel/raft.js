@@ -27,13 +27,13 @@ export class Drawing {
     this.arcs = svg("g.silences", { "aria-hidden": "true" });
     this.timers = new Timers();
     this.term = svg("text.big", { "text-anchor": "middle" });
-    this.under = svg("text.big-under", { "text-anchor": "middle" });
+    this.leaderLabel = svg("text.big-under", { "text-anchor": "middle" });
     this.picture = svg(
       "svg.picture#raft-ring",
       { role: "group", "aria-label": "Raft nodes; arrow keys move between them" },
       this.links.layer,
       this.term,
-      this.under,
+      this.leaderLabel,
       this.arcs,
       this.timers.layer,
       this.flights.layer,
@@ -92,19 +92,22 @@ export class Drawing {
     this.crowded = nodes.length > 12;
     this.radius = size * (this.crowded ? 1.2 : 1.8);
     const side = Math.min(width + size * 2, size * (this.crowded ? 44 : 34));
-    const around = Math.min(side / 2 - size * (this.crowded ? 2.5 : 4.9), width / 2 - size * 3.6);
+    const ringRadius = Math.min(
+      side / 2 - size * (this.crowded ? 2.5 : 4.9),
+      width / 2 - size * 3.6,
+    );
     const [x, y] = [width / 2, side / 2 - size * 0.6];
     this.places = new Map(
       nodes.map((node, at) => {
-        const turn = (at / nodes.length) * 2 * Math.PI;
-        const far = nodes.length > 1 ? around : 0;
-        return [node.key, { x: x + Math.sin(turn) * far, y: y - Math.cos(turn) * far }];
+        const angle = (at / nodes.length) * 2 * Math.PI;
+        const distance = nodes.length > 1 ? ringRadius : 0;
+        return [node.key, { x: x + Math.sin(angle) * distance, y: y - Math.cos(angle) * distance }];
       }),
     );
     set(this.picture, { viewBox: `0 0 ${width} ${side}`, width, height: side });
     set(this.picture, { "data-tight": width < size * 28 });
     set(this.term, { x, y: y + size * 0.2 });
-    set(this.under, { x, y: y + size * 2.1 });
+    set(this.leaderLabel, { x, y: y + size * 2.1 });
   }
 
   update(app, jumped) {
@@ -129,12 +132,12 @@ export class Drawing {
     const leader = leaderOf(nodes);
     const term = Math.max(...nodes.map((each) => viewOf(each).term));
     setText(this.term, `term ${truncate(String(term), 9)}`);
-    setText(this.under, leader ? `${truncate(leader.name, 12)} leads` : "no leader");
-    set(this.under, { "data-none": leader === null });
+    setText(this.leaderLabel, leader ? `${truncate(leader.name, 12)} leads` : "no leader");
+    set(this.leaderLabel, { "data-none": leader === null });
     if (this.drawn !== app.state.nodes || this.chosen !== app.chosen) {
       Object.assign(this, { drawn: app.state.nodes, chosen: app.chosen });
-      const own = [...links(app.state)].filter(([, [one]]) => one.system === "raft");
-      this.links.show(new Map(own), this.places, app.chosen);
+      const raftLinks = [...links(app.state)].filter(([, [one]]) => one.system === "raft");
+      this.links.show(new Map(raftLinks), this.places, app.chosen);
       this.keyedArcs.show(silences(nodes, leader, this.places, this.radius + size * 0.95));
     }
     const radius = this.radius + size * 0.62;
@@ -165,8 +168,8 @@ export class Drawing {
       for (const [kind, from, to, label] of messages) {
         const [a, b] = [this.places.get(from), this.places.get(to)];
         if (!a || !b) continue;
-        const [later, lasts] = FLIGHTS[kind];
-        const after = !hasElection ? 0 : kind === "entry" ? ELECTION_MS : later;
+        const [delay, lasts] = FLIGHTS[kind];
+        const after = !hasElection ? 0 : kind === "entry" ? ELECTION_MS : delay;
         this.flights.launch({
           from: edge(a, b, this.radius),
           to: edge(b, a, this.radius),

@@ -6,14 +6,14 @@ import { clamp, list, number, record, text } from "/page/values.js";
 const SEGMENTS_LIMIT = 600;
 
 /** Parsed views by node object, because every change creates a new one. */
-const known = new WeakMap();
+const parsedViews = new WeakMap();
 
 /** The Raft view of a node with defaults for missing fields. */
 export function viewOf(node) {
-  let view = known.get(node);
+  let view = parsedViews.get(node);
   if (view === undefined) {
     view = read(node);
-    known.set(node, view);
+    parsedViews.set(node, view);
   }
   return view;
 }
@@ -57,9 +57,10 @@ export const votersOf = (view) =>
   view.members.filter((member) => member.role === "voter").map((member) => text(member.id));
 
 /**
- * The election timer of a node at a moment, or null: the remaining part, whether it is running, and
- * how to draw it. A view has the silence in whole heartbeats, so that at most one more passes
- * between two views, and none at a suspended node. `still` draws only what the views contain.
+ * The election timer of a node at a time, or null: the remaining fraction, whether it is running,
+ * and how to draw it. A view reports the elapsed time in whole heartbeats, so the timer advances by
+ * at most one heartbeat between two views, and not at all on a suspended node.
+ * With `still`, it does not advance between views.
  */
 export function timerOf(node, now, still = false) {
   const election = record(record(node.view).election);
@@ -121,7 +122,7 @@ export function inferMessages(before, after) {
       if (to) found.push(["vote", node.key, to.key, `t${current.term}`]);
     }
     found.push(...voteRequests(node, previous, current, byId));
-    // Only the pre-candidate shows pre-votes.
+    // Pre-votes appear only in the pre-candidate's view.
     for (const id of current.role === "pre_candidate" ? current.votes : []) {
       const from = byId.get(id);
       if (from && from !== node && !previous.votes.includes(id)) {

@@ -7,7 +7,7 @@ import { clamp } from "/page/values.js";
 import { legend } from "./log.js";
 import { Terms } from "./terms.js";
 
-const SPANS = [
+const DURATIONS = [
   ["30000", "30 s"],
   ["120000", "2 min"],
   ["600000", "10 min"],
@@ -18,7 +18,7 @@ const COLOURS = 5;
 export class Timeline {
   constructor(app) {
     this.app = app;
-    this.length = 120_000;
+    this.duration = 120_000;
     this.end = null;
     this.picture = svg("svg.picture.strip#raft-strip", { role: "img" });
     this.frame = element("div.frame", { title: "Click to see that time" }, this.picture);
@@ -29,7 +29,7 @@ export class Timeline {
         "aria-label": "Length of the timeline",
         onchange: () => this.show(this.end, Number(zoom.value)),
       },
-      SPANS.map(([value, label]) =>
+      DURATIONS.map(([value, label]) =>
         element("option", { value, selected: value === "120000" }, label),
       ),
     );
@@ -64,16 +64,16 @@ export class Timeline {
     );
   }
 
-  /** Shows this much time until this moment, or until now. */
-  show(end, length = this.length) {
-    Object.assign(this, { end, length, drawn: 0 });
+  /** Shows `duration` milliseconds up to `end`, or up to now if `end` is null. */
+  show(end, duration = this.duration) {
+    Object.assign(this, { end, duration, drawn: 0 });
     this.app.draw(false);
   }
 
   /** Moves by a part of the shown time. */
   pan(part) {
-    const to = this.to() + part * this.length;
-    const oldest = this.terms.from + this.length / 2;
+    const to = this.to() + part * this.duration;
+    const oldest = this.terms.from + this.duration / 2;
     this.show(to >= this.app.now ? null : Math.max(to, oldest));
   }
 
@@ -87,7 +87,10 @@ export class Timeline {
     const { history } = this.app;
     return history.mode === "live"
       ? this.app.now
-      : Math.max(this.app.now, Math.min(this.app.now + this.length * 0.25, history.shown?.to ?? 0));
+      : Math.max(
+          this.app.now,
+          Math.min(this.app.now + this.duration * 0.25, history.shown?.to ?? 0),
+        );
   }
 
   click(event) {
@@ -95,7 +98,7 @@ export class Timeline {
     const part = (event.clientX - box.left - this.left) / Math.max(1, box.width - this.left);
     if (part < 0 || part > 1) return;
     this.end = this.to();
-    this.app.history.seek(this.end - this.length * (1 - part));
+    this.app.history.seek(this.end - this.duration * (1 - part));
     this.end = null;
     this.app.history.pause();
   }
@@ -107,10 +110,10 @@ export class Timeline {
     Object.assign(this, { drawn: time, width });
     const size = unit();
     const to = this.to();
-    const from = to - this.length;
+    const from = to - this.duration;
     const left = (this.left = size * 3);
     const lane = size * (this.terms.lanes.size > 10 ? 0.9 : 1.35);
-    const x = (at) => left + clamp((at - from) / this.length, 0, 1) * (width - left);
+    const x = (at) => left + clamp((at - from) / this.duration, 0, 1) * (width - left);
     const bands = this.terms
       .between(from, to)
       .sort(([a], [b]) => a.localeCompare(b, "en", { numeric: true }));
@@ -134,11 +137,11 @@ export class Timeline {
         shapes.push(svg("rect", { class: kindOf(each), x: x1, y, width, height: lane - 3, rx: 2 }));
       }
     });
-    let free = 0;
+    let nextLabelX = 0;
     for (const [term, [x1]] of [...terms].sort((a, b) => a[1][0] - b[1][0])) {
       const label = `t${truncate(String(term), 8)}`;
-      if (x1 < free) continue;
-      free = x1 + label.length * size * 0.7 + 6;
+      if (x1 < nextLabelX) continue;
+      nextLabelX = x1 + label.length * size * 0.7 + 6;
       shapes.push(
         svg("line.strip-term", { x1, x2: x1, y1: size * 0.4, y2: height - size * 1.4 }),
         text(label, Math.min(x1 + 4, width - label.length * size * 0.5), size * 0.9, "log-head"),
@@ -146,7 +149,7 @@ export class Timeline {
     }
     const tickCount = width > size * 40 ? 6 : 3;
     for (let part = 0; part < tickCount; part += 1) {
-      const at = from + (this.length * part) / tickCount;
+      const at = from + (this.duration * part) / tickCount;
       shapes.push(text(clock(at), x(at), height - size * 0.5, "log-head"));
     }
     if (!app.live) {

@@ -4,7 +4,7 @@
 //! is too short, but not one with wrong entries. The simulation compares entries.
 //!
 //! A view may contain state that is not on disk yet and that a crash can lose. State therefore
-//! counts as durable only when the same process has shown a later view. A process that restarts
+//! counts as durable only when the same process has reported a later view. A process that restarts
 //! with less than its durable state has lost its disk and counts as another node.
 
 mod terms;
@@ -21,7 +21,8 @@ use command::checks::{
 use self::terms::Terms;
 use self::view::View;
 
-/// Milliseconds after which every view is newer than an earlier view of the leader.
+/// The maximum delay of a view, in milliseconds. A view that arrives this long after one of the
+/// leader is certainly newer.
 const VIEW_DELAY_MS: u64 = 5_000;
 
 #[derive(Debug)]
@@ -32,8 +33,8 @@ struct LastView {
 }
 
 impl LastView {
-    /// Whether the view certainly comes from this process.
-    fn is_of(&self, started: Option<u64>) -> bool {
+    /// Whether the view certainly comes from the process with this start time.
+    fn is_from_process(&self, started: Option<u64>) -> bool {
         self.started == started
             && started.is_some_and(|started| is_surely_running(started, self.at))
     }
@@ -49,7 +50,7 @@ struct DurableState {
 }
 
 /// A vote that differs from the one before a restart. It counts once a process that ran through the
-/// restart (a witness) shows that both belong to the same cluster.
+/// restart (a witness) shows that both votes belong to the same cluster.
 #[derive(Debug)]
 struct ChangedVote {
     durable: DurableState,
@@ -62,7 +63,7 @@ struct ChangedVote {
 #[derive(Debug)]
 struct ExpectedLog {
     term: u64,
-    /// The start of the server's process.
+    /// The start time of the server's process.
     started: u64,
     /// The length that every new view of the server must reach.
     required: u64,
@@ -73,7 +74,7 @@ struct ExpectedLog {
 }
 
 impl ExpectedLog {
-    /// Requires the latest value once every new view must include it.
+    /// Makes `recent` the required length once it is `VIEW_DELAY_MS` old. Returns whether it is.
     fn update_required(&mut self, steady: u64) -> bool {
         let is_due = self.recent_at.saturating_add(VIEW_DELAY_MS) <= steady;
         if is_due {
@@ -82,7 +83,7 @@ impl ExpectedLog {
         is_due
     }
 
-    /// Records the value in a new view of the leader.
+    /// Records the match index from a new view of the leader.
     fn record(&mut self, matched: u64, steady: u64) {
         if matched < self.recent {
             // The leader starts again at 0 for a member that was removed and added.
@@ -185,7 +186,9 @@ impl Checks for RaftChecks {
             inconsistency.map(|problem| format!("{} at {}: {problem}", node.key, clock(at))),
         );
         let mut server = self.servers.remove(node.key).unwrap_or_default();
-        if let Some(before) = server.last_view.take().filter(|last_view| last_view.is_of(started)) {
+        if let Some(before) =
+            server.last_view.take().filter(|last_view| last_view.is_from_process(started))
+        {
             self.compare_views(at, node.key, &before, &view);
             self.record_durable_state(&mut server, &before, &view);
         }
@@ -218,18 +221,18 @@ impl RaftChecks {
         });
         self.monotonic.check(at, decreases.collect::<Vec<_>>());
         if let Some(vote) = old.vote.filter(|_| old.term == view.term) {
-            let other = (view.vote != Some(vote)).then(|| {
+            let violation = (view.vote != Some(vote)).then(|| {
                 let now = view.vote.map_or("no node".to_owned(), |vote| vote.to_string());
                 format!(
                     "{key}: voted in term {} for {vote} at {then}, and for {now} at {when}",
                     old.term
                 )
             });
-            self.one_vote.check(at, other);
+            self.one_vote.check(at, violation);
         }
     }
 
-    /// Records the previous view as durable, because the process has shown a later one.
+    /// Records the previous view as durable, because the process has reported a later one.
     fn record_durable_state(&mut self, server: &mut Server, before: &LastView, view: &View) {
         let LastView { view: old, at, started } = before;
         self.terms.record_commit(old.term, old.commit.min(view.commit), *at);
@@ -274,12 +277,12 @@ impl RaftChecks {
         if !view.is_leader {
             return;
         }
-        let lacking = self
+        let missing_commit = self
             .terms
             .missing_commit(view.term, view.last, |seen| processes.has_witness(seen, started));
         self.leader_completeness.check(
             at,
-            lacking.map(|(term, commit, seen)| {
+            missing_commit.map(|(term, commit, seen)| {
                 format!(
                     "{} leads in term {} with a log up to {} at {}; {commit} was committed in term \
                      {term}, no later than {}",
@@ -348,14 +351,15 @@ impl RaftChecks {
         self.match_index.check(at, violation);
     }
 
-    /// Checks pending contradictions again, because a new witness may connect them.
+    /// Checks pending contradictions again, because a new witness may show that they happened in
+    /// one cluster.
     fn check_pending(&mut self, at: u64, processes: &Processes) {
         for (key, server) in &mut self.servers {
-            let certain = |changed_vote: &mut ChangedVote| {
+            let has_witness = |changed_vote: &mut ChangedVote| {
                 processes.has_witness(changed_vote.durable.at, changed_vote.started)
             };
             let Some(ChangedVote { durable, vote, at: when, .. }) =
-                server.changed_vote.take_if(certain)
+                server.changed_vote.take_if(has_witness)
             else {
                 continue;
             };
@@ -368,9 +372,9 @@ impl RaftChecks {
             );
             self.one_vote.check(at, Some(violation));
         }
-        let violation =
+        let violations =
             self.terms.conflicting_leaders(|seen, began| processes.has_witness(seen, began));
-        for violation in violation {
+        for violation in violations {
             self.election_safety.check(at, Some(violation));
         }
     }

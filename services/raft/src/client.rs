@@ -168,8 +168,8 @@ impl Client {
         let mut progress = CallProgress::default();
         loop {
             for address in self.nodes.configured() {
-                let left = deadline.saturating_duration_since(Instant::now());
-                let client = self.with_deadline(left.min(self.options.attempt));
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                let client = self.with_deadline(remaining.min(self.options.attempt));
                 match client.confirmed_leader(&address).await {
                     Ok(Some(leader)) => return Ok(leader),
                     Ok(None) => progress.reason = "no node reaches a leader".into(),
@@ -220,8 +220,8 @@ impl Client {
         Instant::now() + self.options.deadline
     }
 
-    /// Returns the leader if it serves a read through this node. The leader that the node reports
-    /// is not enough, because it may be outdated by the length of an election.
+    /// Returns the leader that a node reports, if a linearizable read through that node succeeds.
+    /// The report alone may be outdated during an election.
     async fn confirmed_leader(&self, address: &str) -> Result<Option<Leader>, Error> {
         if self.leader_of(address).await?.is_none() {
             return Ok(None);
@@ -378,7 +378,7 @@ impl CallProgress {
     }
 }
 
-/// The response to a deletion in the form of that to a put, which has the same fields.
+/// Converts a `DeleteResponse` into a `PutResponse`, which has the same fields.
 pub fn deleted(response: pb::DeleteResponse) -> pb::PutResponse {
     let pb::DeleteResponse { done, version, previous, current } = response;
     pb::PutResponse { done, version, previous, current }

@@ -41,7 +41,7 @@ enum Raft {
     Keys(Keys),
     /// Show the state of every node; exit with 1 if one does not respond
     Status {
-        /// Repeat every so many seconds
+        /// Repeat at this interval
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "1",
             value_parser = seconds)]
         watch: Option<f64>,
@@ -101,11 +101,11 @@ impl Run for Raft {
     const USAGE: Usage = Usage { value: true, escaped: true, ..Usage::REQUEST };
 
     fn usage(&self) -> Usage {
-        let named = matches!(self,
+        let has_address = matches!(self,
             Self::Snapshot { node: Some(node) } | Self::Suspend { node: Some(node), .. }
                 if is_address(node));
         Usage {
-            endpoints: !named,
+            endpoints: !has_address,
             value: matches!(
                 self,
                 Self::Keys(Keys::Get { .. }) | Self::Leader | Self::Getval { .. }
@@ -144,7 +144,7 @@ impl Run for Raft {
             Self::Suspend { node, seconds } => {
                 let node = match node {
                     Some(name) => members::address(session, client, &name).await?,
-                    None => connected(session)?,
+                    None => connected_address(session)?,
                 };
                 let request = pb::SuspendRequest { period: seconds };
                 client.send_to(&node, request).await.map_err(failure("suspend"))?;
@@ -155,43 +155,42 @@ impl Run for Raft {
             Self::Member(command) => command.run(session, client).await?,
             Self::Check(check) => check.run(session, &PANEL).await?,
             Self::Getleader => {
-                let leader = client.leader_of(&connected(session)?).await?;
+                let leader = client.leader_of(&connected_address(session)?).await?;
                 let text =
                     leader.as_ref().map(|leader| format!("{} {}", leader.id, leader.address));
                 let text = text.unwrap_or_else(|| "there is no leader".into());
                 session.respond(text, json!({ "leader": leader })).await;
-                succeeded(leader.is_some())?;
+                require_success(leader.is_some())?;
             }
             Self::Setval { key, text } => {
                 let request = pb::SetValRequest { key, value: text.join(" ") };
-                let success = client.send_to(&connected(session)?, request).await?.success;
+                let success = client.send_to(&connected_address(session)?, request).await?.success;
                 let text = if success { "done" } else { "not done" };
                 session.respond(text, json!({ "success": success })).await;
-                succeeded(success)?;
+                require_success(success)?;
             }
             Self::Getval { key } => {
                 let request = pb::GetValRequest { key };
-                let found = client.send_to(&connected(session)?, request).await?;
+                let found = client.send_to(&connected_address(session)?, request).await?;
                 let value = found.success.then_some(found.value);
                 let response = json!({ "success": found.success, "value": value });
                 let text = value.as_deref().unwrap_or("None");
                 session.value(format!("{text}\n"), text, response).await;
-                succeeded(found.success)?;
+                require_success(found.success)?;
             }
         }
         Ok(())
     }
 }
 
-/// The node that `connect` or `--endpoints` names.
-fn connected(session: &Session) -> Result<String, Failure> {
+/// The address of the node that `connect` or `--endpoints` names.
+fn connected_address(session: &Session) -> Result<String, Failure> {
     let missing = || Failure::new("not connected").remedy("first: connect HOST:PORT");
     session.endpoint()?.ok_or_else(missing)
 }
 
-/// Ends a command of the legacy client (see `docs/origin.md`) with exit code 1 if it did not
-/// succeed.
-fn succeeded(success: bool) -> Result<(), Failure> {
+/// Returns exit code 1 if a command of the legacy client (see `docs/origin.md`) did not succeed.
+fn require_success(success: bool) -> Result<(), Failure> {
     if success { Ok(()) } else { Err(Failure::silent(1)) }
 }
 
@@ -212,7 +211,7 @@ fn failure(subject: impl Display) -> impl FnOnce(Error) -> Failure {
     }
 }
 
-/// Reads a time that an argument gives in seconds.
+/// Parses a duration in seconds.
 fn seconds(argument: &str) -> Result<f64, &'static str> {
     let seconds = argument.parse().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
     seconds.ok_or("use 0.1 to 86,400 seconds")

@@ -1,4 +1,4 @@
-//! The role `raft-node`: its settings, and the start and the end of its process.
+//! The role `raft-node`: its settings, its startup and its shutdown.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -201,14 +201,21 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let driver = drive(identity.me, protocol, service.clone(), receiver, chassis.faults.clone());
     let driver = async {
         tokio::select! {
-            ended = driver => ended,
+            result = driver => result,
             Ok(reason) = rejected => Err(reason),
         }
     };
-    let peers = |name: &str| parse_id(name).ok();
+    let parse_peer = |name: &str| parse_id(name).ok();
     let view_observer = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &[]);
     let outcome = chassis
-        .serve_protocol(&identity.me.0.to_string(), services, inbox, peers, view_observer, driver)
+        .serve_protocol(
+            &identity.me.0.to_string(),
+            services,
+            inbox,
+            parse_peer,
+            view_observer,
+            driver,
+        )
         .await;
     service.close().await;
     outcome
@@ -219,8 +226,8 @@ mod tests {
     use super::*;
 
     fn check(variables: &[(&str, &str)]) -> Result<SocketAddr, String> {
-        let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        let environment = variables.iter().map(own).collect::<Environment>();
+        let to_owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        let environment = variables.iter().map(to_owned).collect::<Environment>();
         NODE.check(&environment).map_err(|error| format!("{error:#}"))
     }
 

@@ -139,9 +139,11 @@ impl Service {
         let mut has_leader = self.0.has_leader.subscribe();
         let mut is_rejected = self.0.transport.is_rejected();
         loop {
-            let now = *has_leader.borrow_and_update() & !*is_rejected.borrow_and_update();
-            self.0.is_ready.send_if_modified(|is_ready| std::mem::replace(is_ready, now) != now);
-            // Neither fails, because `self` keeps the senders.
+            let ready = *has_leader.borrow_and_update() & !*is_rejected.borrow_and_update();
+            self.0
+                .is_ready
+                .send_if_modified(|is_ready| std::mem::replace(is_ready, ready) != ready);
+            // Neither wait fails, because `self` keeps the senders.
             tokio::select! {
                 _ = has_leader.changed() => (),
                 _ = is_rejected.changed() => (),
@@ -261,7 +263,7 @@ impl Service {
         }
     }
 
-    fn report(&self, event: ServerEvent) {
+    fn publish_event(&self, event: ServerEvent) {
         let (has_leader, text) = match event {
             ServerEvent::BecameCandidate(term) => {
                 (Some(false), format!("is a candidate in term {}", term.0))
@@ -283,7 +285,8 @@ impl Service {
                 self.0.watchers.disconnect_all();
                 (None, format!("snapshot up to {index} received"))
             }
-            // It may come from replaying old entries. A removed node soon reports `LostLeader`.
+            // This event may come from replaying old entries. A removed node soon reports
+            // `LostLeader`.
             ServerEvent::Removed => (None, "removed from the cluster".to_owned()),
         };
         if let Some(has_leader) = has_leader {
@@ -307,7 +310,7 @@ impl EffectHandler<Raft> for Service {
                 self.0.pending_requests.complete(request_id, Ok(None))
             }
             Notification::CommandAppended(index, trace) => {
-                self.0.command_spans.logged(index, trace)
+                self.0.command_spans.appended(index, trace)
             }
             Notification::CommandCommitted(index) => self.0.command_spans.committed(index),
             Notification::History(request_id, history, applied) => {
@@ -320,16 +323,16 @@ impl EffectHandler<Raft> for Service {
             Notification::ConfigurationCommitted(configuration) => {
                 self.0.committed.send_modify(|committed| committed.push(configuration));
             }
-            Notification::Event(event) => self.report(event),
+            Notification::Event(event) => self.publish_event(event),
         }
     }
 
     async fn persist(&mut self, records: Vec<Record>) -> anyhow::Result<()> {
-        let began = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         let spans = self.0.command_spans.start_appends(&records);
         self.0.node.storage.persist(records).await?;
         drop(spans);
-        self.0.metrics.record_sync(began.elapsed());
+        self.0.metrics.record_sync(started.elapsed());
         Ok(())
     }
 

@@ -14,8 +14,8 @@
 //! gets its name once it is durable, the log names a snapshot once its file exists, and the entries
 //! in a snapshot are removed once the log names it.
 //!
-//! It cannot detect a disk that loses synced data at the end of the log, because a damaged last
-//! frame looks like an unfinished write.
+//! The storage cannot detect a disk that loses synced data at the end of the log, because a damaged
+//! last frame looks like an unfinished write.
 
 mod directory;
 mod frame;
@@ -49,8 +49,8 @@ const JOBS_LIMIT: usize = 64;
 /// The maximum number of records, and of entries in a record, that are written without the writer
 /// thread.
 const SMALL_BATCH: usize = 4;
-/// How often other tasks run before a blocking write, so that queued messages leave first: each one
-/// passes through a link, a stream and a connection.
+/// The number of yields before a blocking write, so that queued messages are sent first. A message
+/// passes through three tasks: a link, a stream and a connection.
 const YIELDS: usize = 3;
 
 /// The owner of a data directory.
@@ -292,9 +292,9 @@ fn remove_obsolete_files(directory: &Directory, replayed: &mut ReplayedLog) -> a
     {
         directory.remove(&segment::name(segment.sequence)).map_err(failed)?;
     }
-    let kept = snapshot::name(*snapshot);
+    let current_snapshot = snapshot::name(*snapshot);
     for name in directory.names().map_err(failed)? {
-        if snapshot::is_snapshot(&name) && name != kept {
+        if snapshot::is_snapshot(&name) && name != current_snapshot {
             directory.remove(&name).map_err(failed)?;
         }
     }

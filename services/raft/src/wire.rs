@@ -325,17 +325,18 @@ fn encode_outcome(request_id: RequestId, outcome: Result<Outcome, &Error>) -> pb
     pb::Outcome { request_id: request_id.0, outcome: Some(outcome) }
 }
 
-/// Decodes a message with an outcome. `read` decodes the value of a successful one.
+/// Decodes a message with an outcome. `decode_value` decodes the value of a successful one.
 fn decode_outcome<T>(
     message: fn(RequestId, Result<T, Error>) -> Message,
     outcome: pb::Outcome,
-    read: impl FnOnce(Outcome) -> Option<Parsed<T>>,
+    decode_value: impl FnOnce(Outcome) -> Option<Parsed<T>>,
 ) -> Parsed<Message> {
     let request_id = RequestId(outcome.request_id);
     let outcome = outcome.outcome.ok_or_else(|| field_error("outcome", "missing"))?;
     if let Outcome::Error(error) = &outcome {
         return Ok(message(request_id, Err(decode_error(error)?)));
     }
-    let read = read(outcome).ok_or_else(|| field_error("outcome", "does not fit the request"))?;
-    Ok(message(request_id, Ok(read?)))
+    let value =
+        decode_value(outcome).ok_or_else(|| field_error("outcome", "does not fit the request"))?;
+    Ok(message(request_id, Ok(value?)))
 }

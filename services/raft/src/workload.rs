@@ -10,7 +10,7 @@ use fault_test::{
     CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Operation, Outcome, Violation,
     Workload,
 };
-use pb::condition::Condition as Kind;
+use pb::condition::Condition as WireCondition;
 use proto::ensemble::raft::v1 as pb;
 use raft_protocol::linearizability::OperationId;
 use raft_protocol::store::{Action, Condition, Item, StoreResponse};
@@ -75,15 +75,16 @@ async fn watch(mut client: Client) -> Result<(), Failure> {
 async fn read_and_write(mut client: Client) -> Result<(), Failure> {
     let store = connect(&client)?;
     let mut session = store.session();
-    let mut seen = BTreeMap::new();
+    let mut last_versions = BTreeMap::new();
     let mut serial = 0;
     while client.next().await {
         let key = format!("k{}", client.random.random_range(1..=KEYS));
         let name = format!("{}/{key}", client.run());
-        let expected = client.random.random_bool(0.3).then(|| seen.get(&key).copied().unwrap_or(0));
+        let expected =
+            client.random.random_bool(0.3).then(|| last_versions.get(&key).copied().unwrap_or(0));
         let condition = expected.map(|version| match version {
-            0 => Kind::Absent(pb::Empty {}),
-            version => Kind::Version(version),
+            0 => WireCondition::Absent(pb::Empty {}),
+            version => WireCondition::Version(version),
         });
         let condition = condition.map(|kind| pb::Condition { condition: Some(kind) });
         let choice = client.random.random_range(0..10);
@@ -114,7 +115,7 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
             Ok(response) => {
                 let version = [&response, &response["found"], &response["condition_failed"]]
                     .map(|it| &it["version"]);
-                seen.insert(key, version.into_iter().find_map(Value::as_u64).unwrap_or(0));
+                last_versions.insert(key, version.into_iter().find_map(Value::as_u64).unwrap_or(0));
                 call.succeeded(response);
             }
             Err(error) => {
@@ -173,8 +174,8 @@ fn check_linearizability(history: &History) -> CheckResult {
         // The search for an order took too long.
         Err(violation) if !violation.is_conclusive => (0, None),
         Err(violation) => {
-            let needed = operations.minimal_counterexample(&violation);
-            let calls = needed.into_iter().map(|id| positions[id.0]).collect();
+            let counterexample = operations.minimal_counterexample(&violation);
+            let calls = counterexample.into_iter().map(|id| positions[id.0]).collect();
             (positions.len(), Some(Violation { reason: violation.explanation, operations: calls }))
         }
     };
@@ -219,17 +220,18 @@ fn parse_response(operation: &str, response: &Value) -> StoreResponse {
     }
 }
 
-/// The watch returns each change once and in order.
+/// Checks that the watch returns each change once and in order.
 fn check_watch(history: &History) -> CheckResult {
     let version = |response: &Value| response["version"].as_u64();
     let watched = history.succeeded("watch");
     let watched = watched.filter_map(|(position, _, change)| Some((version(change)?, position)));
     let watched: Vec<_> = watched.collect();
     let seen: BTreeSet<_> = watched.iter().map(|(version, _)| *version).collect();
-    let disorder = watched.windows(2).find(|pair| pair[1].0 <= pair[0].0).map(|pair| Violation {
-        reason: format!("the watch returned version {} after {}", pair[1].0, pair[0].0),
-        operations: pair.iter().map(|(_, position)| *position).collect(),
-    });
+    let out_of_order =
+        watched.windows(2).find(|pair| pair[1].0 <= pair[0].0).map(|pair| Violation {
+            reason: format!("the watch returned version {} after {}", pair[1].0, pair[0].0),
+            operations: pair.iter().map(|(_, position)| *position).collect(),
+        });
     let changes = history.succeeded("put").chain(history.succeeded("delete"));
     let missed = || {
         let (first, last) = (*seen.first()?, *seen.last()?);
@@ -240,7 +242,7 @@ fn check_watch(history: &History) -> CheckResult {
             changes.filter_map(|(position, _, response)| Some((version(response)?, position)));
         versions.find(|(it, _)| (first..last).contains(it) && !seen.contains(it))
     };
-    let violation = disorder.or_else(|| {
+    let violation = out_of_order.or_else(|| {
         missed().map(|(version, position)| Violation {
             reason: format!("the watch did not return version {version}"),
             operations: vec![position],

@@ -86,23 +86,23 @@ fn killed_process_loses_no_acknowledged_records() {
                 .stderr(Stdio::piped())
                 .spawn()
                 .unwrap();
-            let wanted = batches + 1 + workload.random_below(20);
+            let kill_after = batches + 1 + workload.random_below(20);
             let delay = workload.random_below(3_000);
             let mut acknowledged = batches;
             for line in BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap) {
-                let did = line.strip_prefix("did ").and_then(|number| number.parse().ok());
-                acknowledged = did.unwrap_or(acknowledged);
-                if acknowledged == wanted {
+                let reported = line.strip_prefix("did ").and_then(|number| number.parse().ok());
+                acknowledged = reported.unwrap_or(acknowledged);
+                if acknowledged == kill_after {
                     // The child continues, so that it is killed at a random point.
-                    let until = std::time::Instant::now();
-                    while until.elapsed().as_micros() < u128::from(delay) {
+                    let started = std::time::Instant::now();
+                    while started.elapsed().as_micros() < u128::from(delay) {
                         std::hint::spin_loop();
                     }
                     child.kill().unwrap();
                 }
             }
             child.wait().unwrap();
-            assert!(acknowledged >= wanted.min(400), "{acknowledged} of {wanted}");
+            assert!(acknowledged >= kill_after.min(400), "{acknowledged} of {kill_after}");
             let (storage, recovered) = open(directory.path());
             // The batch after the last acknowledged one may be durable, fully or partly.
             let done = (acknowledged..=acknowledged + 1)

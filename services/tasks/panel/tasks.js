@@ -7,7 +7,7 @@ import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
 import { clamp, list, number, record, text } from "/page/values.js";
 
-const LENGTH_MS = 60_000;
+const WINDOW_MS = 60_000;
 /** How often the bars move. */
 const STEP_MS = 500;
 /** The maximum number of characters of output that the page keeps. */
@@ -119,7 +119,7 @@ export class Drawing {
   draw(workers, now) {
     const [size, width] = [unit(), Math.max(300, widthOf(this.picture.parentNode))];
     const [left, row] = [size * 7, size * 0.9];
-    const x = (time) => left + clamp((time - now + LENGTH_MS) / LENGTH_MS, 0, 1) * (width - left);
+    const x = (time) => left + clamp((time - now + WINDOW_MS) / WINDOW_MS, 0, 1) * (width - left);
     const label = (at, y, content, anchor) =>
       svg(
         "text",
@@ -135,7 +135,7 @@ export class Drawing {
       children.push(label(0, y + row, node.name));
       for (const attempt of attemptsOf(view)) {
         const end = attempt.ended ?? now;
-        if (end < now - LENGTH_MS) continue;
+        if (end < now - WINDOW_MS) continue;
         const at = Math.max(
           0,
           free.findIndex((until) => until <= attempt.started),
@@ -150,7 +150,7 @@ export class Drawing {
       y += size * 0.6;
     }
     children.push(
-      label(left, y + size, clock(now - LENGTH_MS)),
+      label(left, y + size, clock(now - WINDOW_MS)),
       label(width, y + size, clock(now), "end"),
     );
     set(this.picture, { width, height: y + size * 1.5, viewBox: `0 0 ${width} ${y + size * 1.5}` });

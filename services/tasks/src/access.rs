@@ -65,10 +65,10 @@ impl TokenSource {
 
 /// Writes a token that only this user can read. If two masters do so at once, the first one wins.
 fn generate(file: &Path) -> std::io::Result<()> {
-    let mut new = NamedTempFile::new_in(file.parent().unwrap_or(file))?;
-    writeln!(new, "{}", chassis::secret())?;
-    new.as_file().sync_all()?;
-    match new.persist_noclobber(file) {
+    let mut temporary = NamedTempFile::new_in(file.parent().unwrap_or(file))?;
+    writeln!(temporary, "{}", chassis::secret())?;
+    temporary.as_file().sync_all()?;
+    match temporary.persist_noclobber(file) {
         Err(failed) if failed.error.kind() != ErrorKind::AlreadyExists => Err(failed.error),
         Ok(_) | Err(_) => Ok(()),
     }
@@ -126,8 +126,9 @@ pub fn warnings(role: &str, settings: &Environment) -> Vec<&'static str> {
     if role != "task-master" {
         return Vec::new();
     }
-    let has_moved = settings.get("TASKS_ADDRESS").is_some_and(|it| !it.ends_with(LEGACY_PORT));
-    let hint = has_moved.then_some(
+    let uses_other_port =
+        settings.get("TASKS_ADDRESS").is_some_and(|it| !it.ends_with(LEGACY_PORT));
+    let hint = uses_other_port.then_some(
         "A legacy Go worker connects to port 50051, which `ensemble role task-master` serves \
          after `ensemble down`",
     );

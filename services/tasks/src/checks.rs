@@ -59,8 +59,8 @@ struct TaskChecks {
 }
 
 impl Checks for TaskChecks {
-    fn observe(&mut self, time: Time, node: &Observation, changes: Changes, others: &Processes) {
-        self.views.observe(time, node, changes, others);
+    fn observe(&mut self, time: Time, node: &Observation, changes: Changes, processes: &Processes) {
+        self.views.observe(time, node, changes, processes);
         // The view of a worker changes with each heartbeat.
         let Some(view) = node.view.filter(|_| changes.view) else { return };
         for (task, attempt) in running(view).unwrap_or_default() {
@@ -73,11 +73,11 @@ impl Checks for TaskChecks {
             if newest.number < attempt {
                 *newest = current();
             }
-            let NewestAttempt { number: other, worker, first_seen_ms } = newest;
-            let overlaps = attempt < *other && *first_seen_ms + MAX_VIEW_AGE_MS < time.steady;
+            let NewestAttempt { number: newer, worker, first_seen_ms } = newest;
+            let overlaps = attempt < *newer && *first_seen_ms + MAX_VIEW_AGE_MS < time.steady;
             let evidence = overlaps.then(|| {
-                let here = format!("attempt {attempt} on {}", node.name);
-                format!("task {task}: {here}, while {worker} has started attempt {other}")
+                let older = format!("attempt {attempt} on {}", node.name);
+                format!("task {task}: {older}, while {worker} has started attempt {newer}")
             });
             self.overlap.check(time.at, evidence);
         }
@@ -104,22 +104,22 @@ mod tests {
 
     #[test]
     fn task_on_two_workers_is_a_violation_if_the_older_one_still_runs() {
-        let mut stage = CheckHarness::new(TaskChecks::default());
+        let mut harness = CheckHarness::new(TaskChecks::default());
         let view = |heartbeats: u64, attempt: u64| {
             json!({ "heartbeats": heartbeats, "slots": 1,
                     "running": [{ "task": 7, "attempt": attempt }] })
         };
         let mut old = ObservedNode::new("tasks/a", view(1, 1));
         let new = ObservedNode::new("tasks/b", view(1, 2));
-        stage.observe(&old);
-        stage.advance(20_000);
-        stage.observe(&new);
-        // The last view of a frozen worker is stale, so it is no violation.
-        stage.advance(10_000);
-        stage.assert_passed("tasks/no-overlap");
+        harness.observe(&old);
+        harness.advance(20_000);
+        harness.observe(&new);
+        // The last view of a frozen worker is stale, so it proves nothing.
+        harness.advance(10_000);
+        harness.assert_passed("tasks/no-overlap");
         old.view = Some(view(2, 1));
-        stage.observe(&old);
-        stage.assert_failed("tasks/no-overlap", &["task 7", "attempt 1 on a", "b has started"]);
+        harness.observe(&old);
+        harness.assert_failed("tasks/no-overlap", &["task 7", "attempt 1 on a", "b has started"]);
     }
 
     #[test]

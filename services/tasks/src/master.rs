@@ -48,7 +48,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) enum WorkerMessage {
     Assign(Vec<(AttemptId, Spec)>),
     Stop(AttemptId),
-    /// Responds to the heartbeat of this number. `None` if the lease has expired.
+    /// Responds to the heartbeat with this number. `None` if the lease has expired.
     Renewed(u64, Option<Reconciliation>),
     /// All reports up to this number are in the database.
     Acknowledged(u64),
@@ -106,7 +106,7 @@ enum Job {
     Change(Box<dyn AnyChange>),
     /// A worker has connected.
     Attach(String, Session),
-    /// The connection of this number has ended.
+    /// A worker's connection with this number has closed.
     Detach(String, u64),
 }
 
@@ -160,7 +160,7 @@ pub(crate) struct Writer {
 }
 
 impl Master {
-    /// Creates a master and its writer. Workers keep running tasks for the time `lease` without a
+    /// Creates a master and its writer. `lease` is how long workers keep running tasks without a
     /// master.
     pub(crate) fn new(database: Database, lease: Duration, retention: Duration) -> (Self, Writer) {
         let (sender, jobs) = mpsc::channel(QUEUE_LIMIT);
@@ -174,9 +174,16 @@ impl Master {
             lease,
         });
         let (sessions, leases) = (Sessions::default(), Leases::new(lease, Instant::now()));
-        let (connection, own) = (None, shared.clone());
-        let writer =
-            Writer { database, connection, shared: own, jobs, sessions, leases, retention };
+        let connection = None;
+        let writer = Writer {
+            database,
+            connection,
+            shared: shared.clone(),
+            jobs,
+            sessions,
+            leases,
+            retention,
+        };
         (Self(shared), writer)
     }
 
@@ -282,7 +289,7 @@ impl Writer {
         for job in std::mem::take(batch) {
             let mut single = vec![job];
             if !skip_retry && let Err(error) = self.try_commit(&mut single).await {
-                // Without a connection the others would only wait as well.
+                // Without a connection, the remaining jobs would only time out too.
                 skip_retry = self.connection.is_none() && self.connect().await.is_err();
                 failure = Some(error);
             }
@@ -309,8 +316,8 @@ impl Writer {
     /// Writes one transaction and empties the batch. If that fails, the batch remains.
     async fn try_commit(&mut self, batch: &mut Vec<Job>) -> Result<()> {
         let writing = tokio::time::timeout(DEADLINE, self.write(batch)).await;
-        let late = || Err(Error::Database(format!("no response within {DEADLINE:?}")));
-        let written = writing.unwrap_or_else(|_| late());
+        let timed_out = || Err(Error::Database(format!("no response within {DEADLINE:?}")));
+        let written = writing.unwrap_or_else(|_| timed_out());
         let Committed { sessions, assignments, effects, ids } = match written {
             Ok(written) => written,
             Err(error) => {

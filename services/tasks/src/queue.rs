@@ -110,7 +110,7 @@ pub(crate) struct Transaction<'c> {
 }
 
 /// A statement with its values. SQLite plans it again at every call if the plan may depend on a
-/// value. Frequent statements prevent this by `+$1` and `CAST($1 AS TEXT)`.
+/// value. Frequent statements prevent this by writing `+$1` or `CAST($1 AS TEXT)`.
 macro_rules! sql {
     ($text:expr $(, $value:expr)* $(,)?) => { sqlx::query($text)$(.bind($value))* };
 }
@@ -137,7 +137,8 @@ impl<'c> Transaction<'c> {
         Self { connection, is_shared, now: now_ms(), effects: Vec::new() }
     }
 
-    /// The end of a subquery that selects tasks: other masters skip them.
+    /// The SQL suffix that locks the selected tasks, and skips those that other masters have
+    /// locked.
     fn skip_locked(&self) -> &'static str {
         if self.is_shared { " FOR UPDATE SKIP LOCKED" } else { "" }
     }
@@ -198,14 +199,14 @@ impl<'c> Transaction<'c> {
         self.lease_matching(target, condition, session, worker, limit).await
     }
 
-    /// Assigns to a legacy worker untargeted tasks that consist of only a command line.
+    /// Assigns untargeted tasks to a legacy worker, if they consist of only a command line.
     pub(crate) async fn lease_to_legacy(
         &mut self,
         session: &str,
         worker: &str,
         limit: usize,
     ) -> Result<Vec<(AttemptId, Spec)>> {
-        // Quotes within a text are escaped in JSON, so that only names match.
+        // Quotes within a text are escaped in JSON, so only field names match.
         let absent = NOT_FOR_LEGACY.map(|field| format!(r#" AND spec NOT LIKE '%,"{field}":%'"#));
         self.lease_matching("", &absent.concat(), session, worker, limit).await
     }
@@ -243,12 +244,12 @@ impl<'c> Transaction<'c> {
 
     /// Propagates the final state of tasks: updates their parents, unblocks their dependents, and
     /// cancels the dependents that can no longer run.
-    async fn propagate(&mut self, mut ended: Vec<FinishedTask>) -> Result<()> {
+    async fn propagate(&mut self, mut finished: Vec<FinishedTask>) -> Result<()> {
         let mut may_be_ready = false;
-        while let Some(task) = ended.pop() {
+        while let Some(task) = finished.pop() {
             self.effects.push(Effect::TaskChanged(task.id));
             if task.parent != 0 {
-                ended.extend(self.finish_subtask(task.parent).await?);
+                finished.extend(self.finish_subtask(task.parent).await?);
             }
             if !task.is_awaited {
                 continue;
@@ -264,7 +265,7 @@ impl<'c> Transaction<'c> {
                     may_be_ready = true;
                 } else {
                     let reason = format!("it waited for task {}, which did not succeed", task.id);
-                    ended.extend(self.cancel_queued(waiting, &reason).await?);
+                    finished.extend(self.cancel_queued(waiting, &reason).await?);
                 }
             }
         }
@@ -435,13 +436,13 @@ impl<'c> Transaction<'c> {
 
     /// Copies the latest attempt of a task to the history, before the next one overwrites it.
     async fn archive_attempt(&mut self, id: i64, reason: Option<&str>) -> Result<()> {
-        let keep = "INSERT INTO attempts
+        let archive = "INSERT INTO attempts
                     SELECT id, attempt, worker, exit_code,
                            CASE WHEN $3 = '' THEN reason ELSE $3 END, started_at,
                            CASE WHEN finished_at = 0 THEN $2 ELSE finished_at END
                     FROM tasks WHERE id = $1 AND attempt > 0 ON CONFLICT DO NOTHING";
-        let keep = sql!(keep, id, self.now, reason.unwrap_or_default());
-        keep.execute(&mut *self.connection).await?;
+        let archive = sql!(archive, id, self.now, reason.unwrap_or_default());
+        archive.execute(&mut *self.connection).await?;
         Ok(())
     }
 }

@@ -114,10 +114,10 @@ fn describe() -> Response {
     description["components"]["securitySchemes"]["token"] = bearer;
     // A master on loopback may have no token.
     description["security"] = json!([{ "token": [] }, {}]);
-    axum_json(&description)
+    json_response(&description)
 }
 
-fn axum_json(value: &impl serde::Serialize) -> Response {
+fn json_response(value: &impl serde::Serialize) -> Response {
     let json = serde_json::to_vec(value).expect("responses serialize to JSON");
     ([(header::CONTENT_TYPE, "application/json")], json).into_response()
 }

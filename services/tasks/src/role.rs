@@ -142,7 +142,7 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let services = service.services(access, rest_address, rest);
     let served = tokio::select! {
         served = chassis.serve_view(&settings.id, services, move || master.view()) => served,
-        // The writer ends only by a panic.
+        // The writer stops only if it panics.
         Err(panic) = &mut writing => Err(panic).context("writing the database"),
     };
     writing.abort();
@@ -172,7 +172,7 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     });
     let grace = Duration::from_millis(chassis.common.grace_ms);
     let is_default = settings.address.is_none() && chassis.common.listen.is_none();
-    let has_moved = is_default && chassis.listen_on_any_port().await?;
+    let has_random_port = is_default && chassis.listen_on_any_port().await?;
     // No other process of this machine has the same address. Windows forbids `:` in a name.
     let session_file = format!("ensemble-task-worker-{}", chassis.address).replace(':', "-");
     let config = Config {
@@ -182,10 +182,11 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
         masters: items(&settings.masters).collect(),
         token: TokenSource::new(settings.token.clone(), settings.token_file.clone()),
         limits: limits(&settings, &chassis.environment),
-        // The other half is for stopping the remaining commands, and for reporting it.
+        // The other half of the grace period is for stopping the remaining commands, and for
+        // reporting it.
         drain: grace / 2,
         // The next start would not find the file of a random port.
-        session_file: (!has_moved).then(|| std::env::temp_dir().join(session_file)),
+        session_file: (!has_random_port).then(|| std::env::temp_dir().join(session_file)),
     };
     ensure!(!config.masters.is_empty(), "TASKS_MASTERS: name at least one");
     shim::adopt_orphans();

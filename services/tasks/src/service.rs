@@ -28,7 +28,7 @@ use crate::task::{Event, Filter, SPEC_LIMIT};
 
 /// The maximum size of a message.
 const MESSAGE_LIMIT: usize = 4 * SPEC_LIMIT;
-/// Chunks of output that are buffered for a slow client.
+/// The number of output chunks that are buffered for a slow client.
 const EVENT_LIMIT: usize = 16;
 
 /// The services of one master. Clones share it.

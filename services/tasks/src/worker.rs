@@ -96,7 +96,7 @@ struct AttemptState {
     stop_mode: watch::Sender<StopMode>,
     /// The attempt no longer belongs to this worker, so nothing about it is reported.
     is_lost: bool,
-    /// Only the acknowledgement of its result is missing.
+    /// The attempt has finished, and only the acknowledgement of its result is missing.
     has_ended: bool,
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct Worker {
     /// How many of them were sent on this connection.
     sent: usize,
     last_report: u64,
-    /// During shutdown, when the worker stops and returns the tasks that still run.
+    /// During shutdown: the deadline at which running tasks are stopped and returned to the master.
     drain_end: Option<Instant>,
 }
 
@@ -241,7 +241,7 @@ impl Worker {
         }
     }
 
-    /// Works for one master. Ends without an error when the worker has drained.
+    /// Works for one master. Returns `Ok` when the worker has drained.
     async fn serve(
         &mut self,
         sender: &mpsc::Sender<Outgoing>,
@@ -258,8 +258,8 @@ impl Worker {
             let drain_end = self.drain_end.unwrap_or_else(Instant::now);
             // Further reports are batched while the master commits the previous ones.
             let has_reports = self.sent == 0 && !self.unacknowledged.is_empty();
-            let has_enough = self.waiting.len() >= self.config.slots as usize;
-            let is_report_due = !has_enough || next_reports <= Instant::now();
+            let has_backlog = self.waiting.len() >= self.config.slots as usize;
+            let is_report_due = !has_backlog || next_reports <= Instant::now();
             let has_message = is_heartbeat_due || (has_reports && is_report_due);
             let first = self.waiting.front();
             let prefetch_deadline =
@@ -327,7 +327,7 @@ impl Worker {
     /// Drops the state of the session whose lease has expired, and starts a new one.
     async fn start_session(&mut self) {
         for attempt_id in self.attempts.keys().copied().collect::<Vec<_>>() {
-            self.lose(attempt_id);
+            self.abandon(attempt_id);
         }
         while !self.attempts.is_empty()
             && let Some(report) = self.reports.recv().await
@@ -399,13 +399,13 @@ impl Worker {
             if let Some(state) = self.attempts.get(&attempt_id) {
                 state.stop_mode.send_replace(StopMode::Cancel);
             }
-            if self.stop_waiting(attempt_id) {
+            if self.remove_waiting(attempt_id) {
                 let result = AttemptResult { cancelled: true, ..AttemptResult::default() };
                 self.add_report(Report { attempt_id, kind: ReportKind::Finished(result) });
             }
         }
         for attempt_id in message.lost {
-            self.lose(attempt_id);
+            self.abandon(attempt_id);
         }
         let mut is_changed = false;
         if let Some(Renewal { heartbeat: number, lease_ms }) = message.renewal {
@@ -431,7 +431,7 @@ impl Worker {
     }
 
     /// Removes an attempt from those that wait for a slot. Returns whether it was among them.
-    fn stop_waiting(&mut self, attempt_id: AttemptId) -> bool {
+    fn remove_waiting(&mut self, attempt_id: AttemptId) -> bool {
         let before = self.waiting.len();
         self.waiting.retain(|(other, ..)| *other != attempt_id);
         self.waiting.len() < before
@@ -446,15 +446,15 @@ impl Worker {
         }
     }
 
-    fn lose(&mut self, attempt_id: AttemptId) {
-        if self.stop_waiting(attempt_id) {
+    fn abandon(&mut self, attempt_id: AttemptId) {
+        if self.remove_waiting(attempt_id) {
             self.attempts.remove(&attempt_id);
         }
         if let Some(state) = self.attempts.get_mut(&attempt_id) {
             state.is_lost = true;
             state.stop_mode.send_replace(StopMode::Kill);
         }
-        // If it has ended already, nothing else removes it.
+        // A finished attempt sends no further report that would remove it.
         if self.attempts.get(&attempt_id).is_some_and(|state| state.has_ended) {
             self.attempts.remove(&attempt_id);
         }

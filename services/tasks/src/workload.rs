@@ -19,7 +19,8 @@ use crate::task::{Filter, Labels, Spec, Task};
 
 /// The exit code of an attempt that overlaps another one of its task.
 const OVERLAP_EXIT_CODE: i32 = 99;
-/// Without `flock`, which exits with 1 if the file is locked, nothing is checked.
+/// The command of each task. `flock` exits with 1 if the file is locked; where it is not installed,
+/// overlaps go undetected.
 const COMMAND: &str = "
     lock=${TMPDIR:-/tmp}/ensemble-$RUN-$TASK_ID
     exec 9>$lock; flock -n 9; [ $? -ne 1 ] || exit 99
@@ -70,26 +71,26 @@ async fn submit(mut client: Client) -> Result<(), Failure> {
         let name = format!("{}.{number}", client.number);
         let pairs = [(RUN_LABEL, client.run()), (NAME_LABEL, &name)];
         let labels = pairs.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
-        // Some outlive the lease of a lost worker, if TASKS_LEASE_MS=1000.
+        // Some tasks outlive the lease of a lost worker, if TASKS_LEASE_MS=1000.
         let (seconds, pings) =
             if client.random.random_bool(0.02) { ("2", "3") } else { ("0.02", "1") };
         let env = [("RUN", client.run()), ("SECONDS_TO_RUN", seconds), ("PINGS", pings)];
         let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let spec = Spec { cmd: command.to_owned(), labels, env, ..Spec::default() };
-        let call = client.begin("submit", json!({ "task": name }));
+        let operation = client.begin("submit", json!({ "task": name }));
         let id = match tasks.submit(spec).await {
             Ok(id) => id,
             Err(error) => {
-                call.unknown(error);
+                operation.unknown(error);
                 continue;
             }
         };
-        call.succeeded(json!({ "id": id }));
-        let call = client.begin("wait", json!({ "id": id }));
+        operation.succeeded(json!({ "id": id }));
+        let operation = client.begin("wait", json!({ "id": id }));
         match timeout(client.deadline(), wait_until_finished(&tasks, id)).await {
-            Ok(Ok(task)) if task.state.is_final() => call.succeeded(task_json(&task)),
-            Ok(Err(error)) => call.failed(error),
-            Ok(Ok(_)) | Err(_) => call.failed("it has not ended in time"),
+            Ok(Ok(task)) if task.state.is_final() => operation.succeeded(task_json(&task)),
+            Ok(Err(error)) => operation.failed(error),
+            Ok(Ok(_)) | Err(_) => operation.failed("it has not ended in time"),
         }
     }
     Ok(())
@@ -113,7 +114,7 @@ fn task_json(task: &Task) -> Value {
 async fn read_all(client: Client) -> Result<(), Failure> {
     let tasks = connect(&client, FINISH_TIMEOUT)?;
     let labels = Labels::from([(RUN_LABEL.to_owned(), client.run().to_owned())]);
-    let until = Instant::now() + FINISH_TIMEOUT;
+    let deadline = Instant::now() + FINISH_TIMEOUT;
     loop {
         let (mut all, mut before) = (Vec::new(), 0);
         let filter = Filter { labels: labels.clone(), ..Filter::default() };
@@ -123,7 +124,7 @@ async fn read_all(client: Client) -> Result<(), Failure> {
             before = last.id;
             all.extend(page.iter().map(|task| (task.state, task_json(task))));
         }
-        if all.iter().all(|(state, _)| state.is_final()) || until <= Instant::now() {
+        if all.iter().all(|(state, _)| state.is_final()) || deadline <= Instant::now() {
             for (_, task) in all {
                 client.begin("read", json!({ "id": task["id"] })).succeeded(task);
             }
@@ -137,28 +138,32 @@ fn name(task: &Value) -> &str {
     task["task"].as_str().unwrap_or_default()
 }
 
-/// Returns the index of the call that submitted a task.
-fn submitted(history: &History, name: &str) -> Option<usize> {
-    history.of("submit").find(|(_, call)| self::name(&call.input) == name).map(|(index, _)| index)
+/// Returns the index of the operation that submitted a task.
+fn submission_index(history: &History, name: &str) -> Option<usize> {
+    history
+        .of("submit")
+        .find(|(_, operation)| self::name(&operation.input) == name)
+        .map(|(index, _)| index)
 }
 
 fn check_ends_once(history: &History) -> CheckResult {
     let (mut last, mut names) = (BTreeMap::new(), BTreeMap::new());
-    let mut twice = None;
+    let mut duplicate = None;
     for (index, _, task) in history.succeeded("read") {
         last.insert(task["id"].as_i64(), (index, task));
         let name = name(task);
         if let Some(other) = names.insert(name, index) {
-            twice.get_or_insert_with(|| {
+            duplicate.get_or_insert_with(|| {
                 let reason = format!("task {name} was submitted once, and exists twice");
-                let calls = submitted(history, name).into_iter().chain([other, index]).collect();
-                Violation { reason, operations: calls }
+                let operations =
+                    submission_index(history, name).into_iter().chain([other, index]).collect();
+                Violation { reason, operations }
             });
         }
     }
-    let submitted = history.succeeded("submit").find_map(|(index, call, response)| {
-        let violation = |reason, calls| Some(Violation { reason, operations: calls });
-        let (id, name) = (response["id"].as_i64(), name(&call.input));
+    let unsuccessful = history.succeeded("submit").find_map(|(index, operation, response)| {
+        let violation = |reason, operations| Some(Violation { reason, operations });
+        let (id, name) = (response["id"].as_i64(), name(&operation.input));
         let Some((read, task)) = last.get(&id).filter(|(_, task)| self::name(task) == name) else {
             return violation(format!("task {name} was accepted, and is gone"), vec![index]);
         };
@@ -167,7 +172,7 @@ fn check_ends_once(history: &History) -> CheckResult {
         let reason = format!("task {name} did not succeed: {state}, {reason}");
         if has_succeeded { None } else { violation(reason, vec![index, *read]) }
     });
-    let ended = || {
+    let finished_twice = || {
         history.succeeded("wait").find_map(|(index, _, before)| {
             let (read, after) = last.get(&before["id"].as_i64())?;
             let reason = format!("task {} had ended, and ended again", name(before));
@@ -175,7 +180,7 @@ fn check_ends_once(history: &History) -> CheckResult {
         })
     };
     let title = "Every accepted task succeeds, and ends once";
-    let violation = twice.or(submitted).or_else(ended);
+    let violation = duplicate.or(unsuccessful).or_else(finished_twice);
     CheckResult::new("tasks/end-once", title, last.len(), violation)
 }
 
@@ -187,7 +192,7 @@ fn check_no_overlap(history: &History) -> CheckResult {
         let reason = format!("an attempt of task {name} started before the previous one had ended");
         Violation {
             reason,
-            operations: submitted(history, name).into_iter().chain([*index]).collect(),
+            operations: submission_index(history, name).into_iter().chain([*index]).collect(),
         }
     });
     let title = "No two attempts of a task run at the same time";

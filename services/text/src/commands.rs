@@ -29,7 +29,7 @@ enum Text {
     },
     /// Split a text, and print the number of parts and the parts
     Split {
-        /// Split here instead of at white space
+        /// Split at this string instead of at whitespace
         #[arg(long, short, default_value = "", hide_default_value = true)]
         delimiter: String,
         /// The text; words are joined by a space

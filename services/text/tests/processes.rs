@@ -1,4 +1,4 @@
-//! Tests real servers on loopback, with our client and with legacy clients.
+//! Tests real servers on loopback, with the native client and with legacy clients.
 
 use std::pin::Pin;
 use std::time::Duration;

@@ -48,9 +48,9 @@ impl Checks for LockChecks {
         if let Some(fencing_token) =
             view.get("lock").and_then(|lock: &Value| field(lock, "fencing_token"))
         {
-            let user = (key.to_owned(), node.started);
+            let grantor = (key.to_owned(), node.started);
             let other =
-                self.locks.insert(fencing_token, user.clone()).filter(|other| *other != user);
+                self.locks.insert(fencing_token, grantor.clone()).filter(|other| *other != grantor);
             let violation =
                 other.map(|(other, _)| format!("{fencing_token}: at {other} and at {key}"));
             self.unique.check(at, violation);
@@ -87,31 +87,31 @@ mod tests {
 
     #[test]
     fn fencing_token_used_by_two_nodes_is_a_violation() {
-        let mut stage = CheckHarness::new(LockChecks::default());
-        stage.observe(&ObservedNode::new("tokenring/l1", view(5, None)));
-        stage.assert_inconclusive("tokenring/unique");
-        stage.observe(&ObservedNode::new("tokenring/l1", view(6, Some(6))));
-        stage.observe(&ObservedNode::new("tokenring/l2", view(8, Some(8))));
-        stage.observe(&ObservedNode::new("tokenring/l2", view(8, Some(8))));
-        stage.assert_passed("tokenring/unique");
-        stage.observe(&ObservedNode::new("tokenring/l3", view(8, Some(8))));
-        stage.assert_failed("tokenring/unique", &["8: at tokenring/l2 and at tokenring/l3"]);
+        let mut harness = CheckHarness::new(LockChecks::default());
+        harness.observe(&ObservedNode::new("tokenring/l1", view(5, None)));
+        harness.assert_inconclusive("tokenring/unique");
+        harness.observe(&ObservedNode::new("tokenring/l1", view(6, Some(6))));
+        harness.observe(&ObservedNode::new("tokenring/l2", view(8, Some(8))));
+        harness.observe(&ObservedNode::new("tokenring/l2", view(8, Some(8))));
+        harness.assert_passed("tokenring/unique");
+        harness.observe(&ObservedNode::new("tokenring/l3", view(8, Some(8))));
+        harness.assert_failed("tokenring/unique", &["8: at tokenring/l2 and at tokenring/l3"]);
     }
 
     #[test]
     fn decreasing_fencing_token_is_a_violation_unless_the_node_was_restarted() {
-        let mut stage = CheckHarness::new(LockChecks::default());
-        stage.observe(&ObservedNode::new("tokenring/l1", view(7, None)));
+        let mut harness = CheckHarness::new(LockChecks::default());
+        harness.observe(&ObservedNode::new("tokenring/l1", view(7, None)));
         let restarted = ObservedNode::new("tokenring/l1", view(6, None));
-        stage.observe(&ObservedNode {
+        harness.observe(&ObservedNode {
             started: restarted.started.map(|at| at + 1),
             ..restarted.clone()
         });
-        stage.assert_passed("tokenring/monotonic");
-        stage.observe(&ObservedNode {
+        harness.assert_passed("tokenring/monotonic");
+        harness.observe(&ObservedNode {
             started: restarted.started.map(|at| at + 1),
             ..ObservedNode::new("tokenring/l1", view(5, None))
         });
-        stage.assert_failed("tokenring/monotonic", &["6, then 5"]);
+        harness.assert_failed("tokenring/monotonic", &["6, then 5"]);
     }
 }

@@ -33,7 +33,7 @@ use tonic_types::StatusExt as _;
 
 use crate::{DEFAULT_LEASE, TAKEN};
 
-/// Extra time for the node's response that the wait for the lock timed out.
+/// Extra time in which the node can report that the wait for the lock has timed out.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 const UNLOCK_DEADLINE: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -45,7 +45,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Client {
     nodes: AnyNode,
     /// The lock that a shell keeps between its commands.
-    pub(crate) kept: Arc<Mutex<Option<Guard>>>,
+    pub(crate) shell_lock: Arc<Mutex<Option<Guard>>>,
 }
 
 /// The options of [`Client::lock`].
@@ -103,8 +103,8 @@ impl From<CallError> for LockError {
 }
 
 impl Client {
-    /// Creates a client of the nodes at these addresses, `host:port`. Calls take `deadline` at
-    /// most. Only [`Self::lock`] waits longer, while a node can be reached.
+    /// Creates a client of the nodes at these addresses, `host:port`. Calls time out after
+    /// `deadline`. Only [`Self::lock`] waits longer, as long as a node can be reached.
     ///
     /// # Errors
     ///
@@ -115,7 +115,7 @@ impl Client {
         deadline: Duration,
     ) -> anyhow::Result<Self> {
         let nodes = AnyNode::new(connector, addresses, deadline)?;
-        Ok(Self { nodes, kept: Arc::default() })
+        Ok(Self { nodes, shell_lock: Arc::default() })
     }
 
     /// Waits for the lock. If the node fails meanwhile, waits at another one.
@@ -131,10 +131,10 @@ impl Client {
             wait_ms: 0,
         };
         let nodes = self.nodes.with_deadline(options.wait + RESPONSE_MARGIN);
-        let locked = nodes.call(|channel, left| {
-            let wait = left.saturating_sub(RESPONSE_MARGIN).as_millis().max(1);
+        let locked = nodes.call(|channel, time_left| {
+            let wait = time_left.saturating_sub(RESPONSE_MARGIN).as_millis().max(1);
             let wait_ms = u32::try_from(wait).unwrap_or(u32::MAX);
-            let request = request(pb::LockRequest { wait_ms, ..message.clone() }, left);
+            let request = request(pb::LockRequest { wait_ms, ..message.clone() }, time_left);
             async move {
                 let response = LockServiceClient::new(channel.clone()).lock(request).await?;
                 Ok(Response::new((response.into_inner(), channel)))
@@ -163,8 +163,8 @@ impl Client {
     ///
     /// No node responds.
     pub async fn start(&self) -> Result<u64, CallError> {
-        let started = self.nodes.call(|channel, left| async move {
-            LockServiceClient::new(channel).start(request(pb::StartRequest {}, left)).await
+        let started = self.nodes.call(|channel, time_left| async move {
+            LockServiceClient::new(channel).start(request(pb::StartRequest {}, time_left)).await
         });
         Ok(started.await?.fencing_token)
     }

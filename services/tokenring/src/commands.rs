@@ -76,8 +76,8 @@ impl Run for TokenRing {
         match self {
             Self::Lock(lock) => lock.run(session, &client).await?,
             Self::Unlock => {
-                let kept = client.kept.lock().expect("not poisoned").take();
-                let guard = kept.ok_or_else(|| {
+                let held = client.shell_lock.lock().expect("not poisoned").take();
+                let guard = held.ok_or_else(|| {
                     Failure::new("this shell has no lock").remedy("take it with `lock` first")
                 })?;
                 let fencing_token = guard.fencing_token();
@@ -98,7 +98,7 @@ impl Run for TokenRing {
 
 impl Lock {
     async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
-        if client.kept.lock().expect("not poisoned").as_ref().is_some_and(Guard::is_held) {
+        if client.shell_lock.lock().expect("not poisoned").as_ref().is_some_and(Guard::is_held) {
             return Err(Failure::new("this shell has the lock already").remedy("`unlock` it first"));
         }
         let words = self.command.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>();
@@ -120,7 +120,7 @@ impl Lock {
             .value(format!("{fencing_token}\n"), text, json!({ "fencing_token": fencing_token }))
             .await;
         if session.is_shell() {
-            client.kept.lock().expect("not poisoned").replace(guard);
+            client.shell_lock.lock().expect("not poisoned").replace(guard);
             return Ok(());
         }
         tokio::select! {
@@ -163,9 +163,9 @@ async fn status(session: &Session) -> Result<(), Failure> {
     for (node, view) in &nodes {
         let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
         let Some(view) = view else {
-            let gone = Cell::painted("no response", Colour::Red);
+            let no_response = Cell::painted("no response", Colour::Red);
             let (id, address) = ((&node.id).into(), (&node.address).into());
-            table.row([id, address, gone, "".into(), "".into(), "".into()]);
+            table.row([id, address, no_response, "".into(), "".into(), "".into()]);
             continue;
         };
         let has_token = view["has_token"] == true;

@@ -16,7 +16,7 @@ pub(crate) async fn run(mut prompt: Prompt, client: Client) {
     }
 }
 
-/// Waits for the lock and holds it, both until `unlock`.
+/// Acquires the lock and holds it until `unlock` is typed, which also cancels the wait.
 async fn hold(prompt: &mut Prompt, client: &Client) -> anyhow::Result<()> {
     let options = LockOptions { label: "terminal".to_owned(), ..LockOptions::default() };
     let guard = tokio::select! {
@@ -30,7 +30,7 @@ async fn hold(prompt: &mut Prompt, client: &Client) -> anyhow::Result<()> {
     }
 }
 
-/// Handles all other commands until this one is typed. Returns false if the input ends first.
+/// Handles all other commands until `command` is typed. Returns false if the input ends first.
 async fn wait_for(command: &str, prompt: &mut Prompt, client: &Client) -> bool {
     while let Some(line) = prompt.line().await {
         match &*line {

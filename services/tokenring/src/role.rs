@@ -100,7 +100,8 @@ fn config(settings: &Settings, machines: &[Peer]) -> anyhow::Result<Config> {
     );
     let [heartbeat, token_timeout, grace] =
         [heartbeat_ms, token_timeout_ms, grace_ms].map(Duration::from_millis);
-    let member = |it: &Peer| (it.id, Member { name: it.name.clone(), address: it.address.clone() });
+    let member =
+        |peer: &Peer| (peer.id, Member { name: peer.name.clone(), address: peer.address.clone() });
     Ok(Config { me, ring: machines.iter().map(member).collect(), heartbeat, token_timeout, grace })
 }
 
@@ -125,8 +126,10 @@ async fn open_prompt(chassis: &mut Chassis) -> anyhow::Result<Option<Prompt>> {
 /// Fails if the token would not go from `me` to `next`. It skips machines that do not run, so a
 /// ring may consist of a part of the file.
 async fn check_next(chassis: &Chassis, all: &[Peer], me: &Peer, next: &str) -> anyhow::Result<()> {
-    let after_me = all.iter().cycle().skip_while(|it| it.id != me.id).skip(1);
-    for Peer { name, address, .. } in after_me.take_while(|it| it.name != next && it.id != me.id) {
+    let after_me = all.iter().cycle().skip_while(|peer| peer.id != me.id).skip(1);
+    for Peer { name, address, .. } in
+        after_me.take_while(|peer| peer.name != next && peer.id != me.id)
+    {
         if chassis.connector.connect(address, PROBE_DEADLINE).await.is_ok() {
             bail!(
                 "TOKENRING_NEXT={next}: the token goes in the order of the machines, so first to \
@@ -171,10 +174,10 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let rejected = peers.clone();
     let driver = async {
         tokio::select! {
-            ended = driver => ended,
+            result = driver => result,
             reason = rejected.rejected() => Err(reason),
         }
     };
-    let named = move |name: &str| peers.find_node(name);
-    chassis.serve_protocol(&name, services, inbox, named, |_| (), driver).await
+    let find_node = move |name: &str| peers.find_node(name);
+    chassis.serve_protocol(&name, services, inbox, find_node, |_| (), driver).await
 }

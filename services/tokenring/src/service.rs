@@ -106,7 +106,7 @@ fn precondition_failed(reason: &str, message: &str) -> Status {
     status_with_reason(DOMAIN, Code::FailedPrecondition, reason, message, [])
 }
 
-/// Reports a disconnected client to the protocol if it is dropped before the renewal completes.
+/// A guard that reports the client as disconnected if it is dropped before the renewal completes.
 struct Renewal<'a> {
     service: &'a Service,
     fencing_token: FencingToken,
@@ -178,9 +178,9 @@ impl LockService for Service {
         &self,
         request: tonic::Request<pb::LockRequest>,
     ) -> Result<Response<pb::LockResponse>, Status> {
-        let left = time_left(request.metadata()).unwrap_or(Duration::MAX);
+        let remaining = time_left(request.metadata()).unwrap_or(Duration::MAX);
         let pb::LockRequest { label, lease_ms, r#try: is_try, wait_ms } = request.into_inner();
-        let wait = if wait_ms == 0 { left } else { Duration::from_millis(wait_ms.into()) };
+        let wait = if wait_ms == 0 { remaining } else { Duration::from_millis(wait_ms.into()) };
         if label.len() > MAX_LABEL_BYTES {
             return Err(invalid(
                 "label",

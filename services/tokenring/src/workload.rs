@@ -46,25 +46,25 @@ async fn lock(mut client: Client) -> Result<(), Failure> {
         let is_try = client.random.random_bool(0.2);
         let wait = client.deadline();
         let options = LockOptions { lease: LEASE, wait, is_try, ..LockOptions::default() };
-        let call = client.begin("lock", json!({ "try": is_try }));
+        let operation = client.begin("lock", json!({ "try": is_try }));
         let guard = match ring.lock(&options).await {
             Ok(guard) => guard,
             Err(error @ (LockError::Taken | LockError::TimedOut)) => {
-                call.failed(error);
+                operation.failed(error);
                 continue;
             }
             Err(error @ LockError::Failed(_)) => {
-                call.unknown(error);
+                operation.unknown(error);
                 continue;
             }
         };
         let fencing_token = guard.fencing_token();
-        call.succeeded(json!({ "fencing_token": fencing_token }));
+        operation.succeeded(json!({ "fencing_token": fencing_token }));
         sleep(client.random.random_range(Duration::ZERO..=MAX_HOLD_TIME)).await;
-        let call = client.begin("unlock", json!({ "fencing_token": fencing_token }));
+        let operation = client.begin("unlock", json!({ "fencing_token": fencing_token }));
         match guard.unlock().await {
-            Ok(()) => call.succeeded(json!("released")),
-            Err(error) => call.unknown(error),
+            Ok(()) => operation.succeeded(json!("released")),
+            Err(error) => operation.unknown(error),
         }
     }
     Ok(())
@@ -72,11 +72,11 @@ async fn lock(mut client: Client) -> Result<(), Failure> {
 
 /// Checks that no two locks have the same fencing token.
 fn check_unique(history: &History) -> CheckResult {
-    let (mut users, mut checked, mut violation) = (BTreeMap::new(), 0, None);
+    let (mut locks, mut checked, mut violation) = (BTreeMap::new(), 0, None);
     for (index, _, response) in history.succeeded("lock") {
         checked += 1;
         let fencing_token = response["fencing_token"].as_u64();
-        if let Some(other) = users.insert(fencing_token, index) {
+        if let Some(other) = locks.insert(fencing_token, index) {
             let reason = format!("two locks have the fencing token {}", response["fencing_token"]);
             violation = violation.or(Some(Violation { reason, operations: vec![other, index] }));
         }
@@ -89,8 +89,8 @@ fn check_unique(history: &History) -> CheckResult {
 #[derive(Default)]
 struct HeldLock {
     fencing_token: u64,
-    /// The indexes of its calls in the history.
-    calls: Vec<usize>,
+    /// The indexes of its operations in the history.
+    operations: Vec<usize>,
     /// The lock was certainly held until this time.
     until_us: u64,
 }
@@ -99,32 +99,33 @@ struct HeldLock {
 /// increase. Locks of different tokens may overlap, because a token that seems lost is regenerated.
 fn check_mutual_exclusion(history: &History) -> CheckResult {
     let unlocks = history.succeeded("unlock");
-    let unlocks =
-        unlocks.map(|(index, call, _)| (call.input["fencing_token"].as_u64(), (index, call)));
+    let unlocks = unlocks.map(|(index, operation, _)| {
+        (operation.input["fencing_token"].as_u64(), (index, operation))
+    });
     let unlocks: BTreeMap<_, _> = unlocks.collect();
     let locks = history.succeeded("lock");
-    let locks = locks.filter_map(|(index, call, response)| {
-        Some((response["fencing_token"].as_u64()?, (index, call)))
+    let locks = locks.filter_map(|(index, operation, response)| {
+        Some((response["fencing_token"].as_u64()?, (index, operation)))
     });
     let locks: BTreeMap<_, _> = locks.collect();
     let (mut latest, mut violation) = (HeldLock::default(), None);
-    for (fencing_token, (index, call)) in &locks {
+    for (fencing_token, (index, operation)) in &locks {
         let is_same_token = latest.fencing_token / HOPS_PER_ROUND == fencing_token / HOPS_PER_ROUND;
-        if is_same_token && call.ended_us < latest.until_us {
+        if is_same_token && operation.ended_us < latest.until_us {
             let earlier = latest.fencing_token;
             let reason =
                 format!("lock {fencing_token} was granted before the end of lock {earlier}");
-            let calls = latest.calls.into_iter().chain([*index]).collect();
-            violation = Some(Violation { reason, operations: calls });
+            let operations = latest.operations.into_iter().chain([*index]).collect();
+            violation = Some(Violation { reason, operations });
             break;
         }
         // A lock that was released was held until then. Others may have been revoked at once.
-        let (calls, until_us) = match unlocks.get(&Some(*fencing_token)) {
+        let (operations, until_us) = match unlocks.get(&Some(*fencing_token)) {
             Some((unlock, released)) => (vec![*index, *unlock], released.began_us),
-            None => (vec![*index], call.began_us),
+            None => (vec![*index], operation.began_us),
         };
         if !is_same_token || latest.until_us < until_us {
-            latest = HeldLock { fencing_token: *fencing_token, calls, until_us };
+            latest = HeldLock { fencing_token: *fencing_token, operations, until_us };
         }
     }
     let title = "A token grants one lock at a time, with increasing fencing tokens";

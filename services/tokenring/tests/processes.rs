@@ -28,12 +28,12 @@ impl Ring {
     }
 
     /// Starts nodes with these additional or overriding settings.
-    fn start_with(count: usize, others: &[(&str, &str)]) -> Self {
+    fn start_with(count: usize, overrides: &[(&str, &str)]) -> Self {
         let addresses = (0..count).map(|_| free_address()).collect();
         let directory = tempfile::tempdir().expect("a directory");
         let mut ring = Self { addresses, nodes: Vec::new(), directory };
         for index in 0..count {
-            ring.nodes.push(ring.start_node(index, others));
+            ring.nodes.push(ring.start_node(index, overrides));
         }
         ring
     }
@@ -44,15 +44,18 @@ impl Ring {
     }
 
     /// Starts a node with these additional or overriding settings.
-    fn start_node(&self, index: usize, others: &[(&str, &str)]) -> Process {
+    fn start_node(&self, index: usize, overrides: &[(&str, &str)]) -> Process {
         let (id, machines) = (format!("l{}", index + 1), self.machines());
         let directory = self.directory.path().to_str().expect("a name").to_owned();
-        let own = [
+        let defaults = [
             ("TOKENRING_ID", &*id),
             ("TOKENRING_MACHINES", &machines),
             ("TOKENRING_DIRECTORY", &directory),
         ];
-        Process::start(env!("CARGO_BIN_EXE_tokenring-node"), own.into_iter().chain(others.to_vec()))
+        Process::start(
+            env!("CARGO_BIN_EXE_tokenring-node"),
+            defaults.into_iter().chain(overrides.to_vec()),
+        )
     }
 
     /// Waits until every node has a link to another one.
@@ -136,7 +139,7 @@ async fn nodes_join_and_leave() {
 }
 
 #[tokio::test]
-async fn second_node_with_a_name_is_rejected() {
+async fn node_with_a_duplicate_name_is_rejected() {
     let ring = Ring::start(2);
     ring.linked().await;
     let address = free_address();
@@ -163,11 +166,11 @@ async fn invalid_requests_are_rejected() {
 #[tokio::test]
 async fn invalid_settings_are_rejected_with_the_reason() {
     let ring = Ring::start(0);
-    for (others, reason) in [
+    for (overrides, reason) in [
         ([("TOKENRING_ID", "l9"), ("TOKENRING_MACHINES", "l1=a:1,l2=b:1")], "TOKENRING_ID=l9: "),
         ([("TOKENRING_MACHINES", "l1=a:1"), ("TOKENRING_TOKEN_TIMEOUT_MS", "600")], "three times"),
     ] {
-        let log = ring.start_node(0, &others).expect_failure(DEADLINE).await;
+        let log = ring.start_node(0, &overrides).expect_failure(DEADLINE).await;
         assert!(log.contains(reason), "{log}");
     }
 }

@@ -1,11 +1,11 @@
-// Draws each transfer as it runs: how far it is, and its rate, window and losses over time.
+// Draws each transfer as it runs: its progress, and its rate, window and losses over time.
 
 import { Keyed, element, set, svg } from "/page/dom.js";
 import { bytes, count } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { list, number, record, text } from "/page/values.js";
 
-/** Views that a chart shows. */
+/** The number of samples in a chart. */
 const SAMPLES = 120;
 const [WIDTH, HEIGHT] = [480, 64];
 
@@ -22,7 +22,7 @@ export class Drawing {
   }
 
   update(app, jumped) {
-    // A jump in time leaves a gap in what was seen.
+    // A jump in time would leave a gap in the samples.
     if (jumped) this.rows.reset();
     const transfers = nodesOf(app.state, "transfer").flatMap((node) => {
       const view = record(node.view);
@@ -56,9 +56,9 @@ class Row {
 
   update(view) {
     const [done, size] = [number(view.done), number(view.size)];
-    const runs = view.state === "running";
+    const isRunning = view.state === "running";
     const last = this.samples.at(-1);
-    if (runs && last?.done !== done) {
+    if (isRunning && last?.done !== done) {
       this.samples.push({
         done,
         rate: number(view.rate),
@@ -69,7 +69,7 @@ class Row {
     }
     this.title.textContent =
       `${text(view.name)} ${view.is_upload ? "from" : "to"} ${text(view.peer)}` +
-      (runs ? "" : `: ${text(view.state)}`);
+      (isRunning ? "" : `: ${text(view.state)}`);
     this.bar.value = view.state === "done" || size === 0 ? 1 : done / size;
     this.facts.textContent =
       `${bytes(done)} of ${bytes(size)} · ${bytes(view.rate)}/s · window ${bytes(view.cwnd)}, ` +
@@ -81,7 +81,7 @@ class Row {
     this.draw();
   }
 
-  /** Each curve fills the height of the chart. A packet that was lost is a line at the bottom. */
+  /** Each curve fills the height of the chart. A tick at the bottom marks a packet loss. */
   draw() {
     const points = (name) => {
       const max = Math.max(1, ...this.samples.map((sample) => sample[name]));

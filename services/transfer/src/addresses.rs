@@ -30,7 +30,7 @@ pub(crate) enum Reachability {
 }
 
 impl Addresses {
-    /// Finds every address of `HOST:PORT`. It blocks.
+    /// Resolves `HOST:PORT` to all its addresses, blocking the thread.
     ///
     /// # Errors
     ///
@@ -48,12 +48,12 @@ impl Addresses {
             return all;
         }
         let results = ping(&all, 1);
-        let with = |test: fn(&Reachability) -> bool| {
-            let found = all.iter().zip(&results).filter(|(_, result)| test(result));
+        let matching = |predicate: fn(&Reachability) -> bool| {
+            let found = all.iter().zip(&results).filter(|(_, result)| predicate(result));
             Some(found.map(|(address, _)| *address).collect::<Vec<_>>()).filter(|it| !it.is_empty())
         };
-        with(|result| matches!(result, Reachability::Responds))
-            .or_else(|| with(|result| matches!(result, Reachability::Silent)))
+        matching(|result| matches!(result, Reachability::Responds))
+            .or_else(|| matching(|result| matches!(result, Reachability::Silent)))
             .unwrap_or(all)
     }
 
@@ -84,7 +84,7 @@ impl From<SocketAddr> for Addresses {
     }
 }
 
-/// A socket that can send to this address.
+/// Binds a socket that can send to this address.
 pub(crate) fn bind_for(address: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })
 }

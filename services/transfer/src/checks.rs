@@ -22,14 +22,14 @@ fn one_outcome(view: &Value) -> Option<Result<(), String>> {
     let started = field(view, "started")?;
     let outcomes = ["stored", "sent", "failed"].into_iter().map(|name| field(view, name));
     let outcomes = outcomes.sum::<Option<u64>>()?;
-    let wrong = || format!("{outcomes} outcomes of {started} transfers");
-    Some(if outcomes <= started { Ok(()) } else { Err(wrong()) })
+    let reason = || format!("{outcomes} outcomes of {started} transfers");
+    Some(if outcomes <= started { Ok(()) } else { Err(reason()) })
 }
 
 fn within_limit(view: &Value) -> Option<Result<(), String>> {
     let (count, limit) = (view["transfers"].as_array()?.len() as u64, field(view, "limit")?);
-    let wrong = || format!("{count} transfers, and the limit is {limit}");
-    Some(if count <= limit { Ok(()) } else { Err(wrong()) })
+    let reason = || format!("{count} transfers, and the limit is {limit}");
+    Some(if count <= limit { Ok(()) } else { Err(reason()) })
 }
 
 #[cfg(test)]

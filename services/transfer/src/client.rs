@@ -60,7 +60,7 @@ pub struct Summary {
 /// Receives the progress about ten times per second, and returns whether to continue.
 pub type OnProgress<'a> = &'a mut dyn FnMut(&View) -> bool;
 
-/// Opens the file for what the server sends, and returns how many bytes it already has.
+/// Opens the file for what the server sends, and returns how many bytes the file already has.
 type OpenDestination<'a> = &'a mut dyn FnMut(&ServerHello) -> anyhow::Result<(Content, u64)>;
 
 impl Client {
@@ -97,8 +97,9 @@ impl Client {
         let source = Source::new(file)?;
         let (size, attributes) = (source.size(), attributes(&source.metadata));
         let action = Action::Put { name: name.to_owned(), size, attributes, resume };
-        let receive = &mut |_: &ServerHello| bail!("the server sends a file");
-        let connection = self.run(action, Content::Source(source), on_progress, receive)?;
+        let open_destination = &mut |_: &ServerHello| bail!("the server sends a file");
+        let connection =
+            self.run(action, Content::Source(source), on_progress, open_destination)?;
         let is_unverified = connection.transfer.is_stop_and_wait();
         Ok(Summary { files: 1, bytes: size, skipped: Vec::new(), is_unverified })
     }
@@ -109,21 +110,21 @@ impl Client {
     ///
     /// The server does not respond, or has no such directory.
     pub fn list(&self, name: &str) -> anyhow::Result<Vec<Entry>> {
-        let receive = &mut |server_hello: &ServerHello| {
+        let open_destination = &mut |server_hello: &ServerHello| {
             ensure!(server_hello.attributes.is_directory, "not a directory");
             receive_list(server_hello)
         };
         let action = Action::Get { name: name.to_owned() };
-        read_list(&self.run(action, Content::None, &mut |_| true, receive)?.content)
+        read_list(&self.run(action, Content::None, &mut |_| true, open_destination)?.content)
     }
 
-    /// Runs one transfer to its end, with the first address of the server that responds.
+    /// Runs one transfer to completion, with the first address of the server that responds.
     fn run(
         &self,
         action: Action,
         mut content: Content,
         on_progress: OnProgress<'_>,
-        receive: OpenDestination<'_>,
+        open_destination: OpenDestination<'_>,
     ) -> anyhow::Result<Connection> {
         let (Action::Put { name, .. } | Action::Get { name }) = &action;
         let subject = if name.is_empty() { "the list of files" } else { name };
@@ -136,7 +137,7 @@ impl Client {
             let transfer = self.transfer(action.clone(), handshake_timeout);
             let peer = Peer { address, local: None };
             endpoint.start(0, Connection::new(0, peer, name.clone(), transfer, content));
-            let outcome = drive(&mut endpoint, address, on_progress, receive);
+            let outcome = drive(&mut endpoint, address, on_progress, open_destination);
             let outcome = outcome.with_context(|| subject.to_owned())?;
             let mut connection =
                 endpoint.connections.remove(&0).expect("a client removes no transfer");
@@ -175,7 +176,7 @@ impl Client {
     }
 
     /// Explains why the handshake has timed out at every address.
-    fn explain_handshake_timeout(&self, is_file_sent: bool) -> String {
+    fn explain_handshake_timeout(&self, is_upload: bool) -> String {
         let explain = |(address, result): (SocketAddr, Reachability)| {
             let reason = match result {
                 Reachability::Responds if self.key.is_some() => {
@@ -184,7 +185,7 @@ impl Client {
                 Reachability::Responds => {
                     "a server runs there, but has not responded in time; try a longer --timeout"
                 }
-                Reachability::Silent if is_file_sent && self.key.is_none() => {
+                Reachability::Silent if is_upload && self.key.is_none() => {
                     "no response; is the machine on, and does its firewall let UDP pass?"
                 }
                 Reachability::Silent => {
@@ -228,7 +229,7 @@ fn drive(
     endpoint: &mut Endpoint,
     address: SocketAddr,
     on_progress: OnProgress<'_>,
-    receive: OpenDestination<'_>,
+    open_destination: OpenDestination<'_>,
 ) -> anyhow::Result<Result<(), String>> {
     let mut reported_at = Duration::ZERO;
     loop {
@@ -241,10 +242,13 @@ fn drive(
                 Notification::Found(server_hello) => {
                     // After a restart of the server, this releases the file that is resumed.
                     connection.replace_content(Content::None);
-                    let (content, progress) = receive(&server_hello).inspect_err(|_| {
-                        endpoint
-                            .request(0, Request::Fail("the client rejects the file".to_owned()));
-                    })?;
+                    let (content, progress) =
+                        open_destination(&server_hello).inspect_err(|_| {
+                            endpoint.request(
+                                0,
+                                Request::Fail("the client rejects the file".to_owned()),
+                            );
+                        })?;
                     endpoint
                         .connections
                         .entry(0)

@@ -1,5 +1,5 @@
 //! `ensemble transfer …`, in the terminal and the shell. Only `list` and `check` work in the
-//! console, since the others use files of their user.
+//! console, because the others need the files of the user.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,8 +22,8 @@ use crate::source::spool;
 /// The commands of the file transfer.
 pub static COMMANDS: Commands = Commands::of::<Transfer>();
 
-/// Characters of the progress bar.
-const BAR: usize = 24;
+/// The width of the progress bar, in characters.
+const BAR_WIDTH: usize = 24;
 
 /// Send and receive files over UDP
 #[derive(Debug, Parser)]
@@ -123,7 +123,8 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
     if paths.is_empty() {
         return Err(Failure::new("there is no file to send").remedy("name it before the address"));
     }
-    // A mistyped address counts as a file, and the others would go to the default server.
+    // Checks all paths first, because a mistyped address counts as a file, and the real files would
+    // then go to the default server.
     for path in paths.iter().filter(|path| *path != Path::new("-")) {
         path.metadata().map_err(|error| {
             Failure::new(format!("{}: {error}", path.display()))
@@ -136,22 +137,22 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
     let (client, resume) = (options.connect(session, server).await?, options.resume);
     let mut skipped = Vec::new();
     for (path, name) in paths.into_iter().zip(names) {
-        let is_input = path == Path::new("-");
-        if is_input && session.is_shell() {
+        let is_stdin = path == Path::new("-");
+        if is_stdin && session.is_shell() {
             return Err(Failure::new("the shell reads its commands from standard input"));
         }
-        if is_input && resume {
+        if is_stdin && resume {
             return Err(Failure::new("a stream cannot be resumed").remedy("leave out --resume"));
         }
         let (client, sent) = (client.clone(), name.clone());
-        let work = move |on_progress: OnProgress<'_>| match is_input {
+        let work = move |on_progress: OnProgress<'_>| match is_stdin {
             true => {
                 let file = spool(std::io::stdin()).context("standard input")?;
                 client.put(file, &sent, false, on_progress)
             }
             false => client.put_path(&path, &sent, resume, on_progress),
         };
-        skipped.extend(report(session, "sent", &name, work).await?);
+        skipped.extend(run_with_progress(session, "sent", &name, work).await?);
     }
     fail_if_skipped(&skipped)
 }
@@ -161,7 +162,7 @@ fn name_at_server(path: &Path, target: &str) -> Result<String, Failure> {
     if !target.is_empty() && !target.ends_with('/') {
         return Ok(target.to_owned());
     }
-    // `.` and `..` have their names only in the whole path.
+    // `.` and `..` have no file name until they are canonicalized.
     let absolute = path.file_name().is_none().then(|| path.canonicalize().ok()).flatten();
     match absolute.as_deref().unwrap_or(path).file_name().and_then(|name| name.to_str()) {
         Some(name) if path != Path::new("-") => Ok(format!("{target}{name}")),
@@ -191,7 +192,7 @@ async fn get(
         let options = GetOptions { resume: options.resume, force };
         let work =
             move |on_progress: OnProgress<'_>| client.get(&wanted, &into, options, on_progress);
-        skipped.extend(report(session, "received", &name, work).await?);
+        skipped.extend(run_with_progress(session, "received", &name, work).await?);
     }
     fail_if_skipped(&skipped)
 }
@@ -274,11 +275,11 @@ impl Options {
     }
 }
 
-/// Runs a transfer in a thread of its own, and shows its progress. It ends with this future.
-/// Returns the names that it has skipped.
-async fn report(
+/// Runs a transfer in its own thread, and shows its progress. Dropping this future interrupts the
+/// transfer. Returns the skipped names.
+async fn run_with_progress(
     session: &Session,
-    done: &str,
+    verb: &str,
     name: &str,
     work: impl FnOnce(OnProgress<'_>) -> anyhow::Result<Summary> + Send + 'static,
 ) -> Result<Vec<String>, Failure> {
@@ -301,7 +302,7 @@ async fn report(
     let seconds = started.elapsed().as_secs_f64();
     let rate = size((bytes as f64 / seconds) as u64);
     let count = if files == 1 { String::new() } else { format!("{files} files, ") };
-    let text = format!("{done} {name}: {count}{} in {seconds:.1} s, {rate}/s", size(bytes));
+    let text = format!("{verb} {name}: {count}{} in {seconds:.1} s, {rate}/s", size(bytes));
     let json = json!({ "name": name, "files": files, "size": bytes, "seconds": seconds });
     session.respond(text, json).await;
     Ok(skipped)
@@ -311,13 +312,13 @@ async fn report(
 fn progress_line(name: &str, view: &View, elapsed: Duration) -> String {
     let share = view.done as f64 / view.size.max(1) as f64;
     let rate = view.done as f64 / elapsed.as_secs_f64();
-    let left = (view.size - view.done) as f64 / rate.max(1.0);
-    let full = (share * BAR as f64) as usize;
-    let bar = format!("{}{}", "━".repeat(full), "─".repeat(BAR - full));
-    format!("{name} {bar} {:.0} % {}/s, {left:.0} s left", 100.0 * share, size(rate as u64))
+    let seconds_left = (view.size - view.done) as f64 / rate.max(1.0);
+    let filled = (share * BAR_WIDTH as f64) as usize;
+    let bar = format!("{}{}", "━".repeat(filled), "─".repeat(BAR_WIDTH - filled));
+    format!("{name} {bar} {:.0} % {}/s, {seconds_left:.0} s left", 100.0 * share, size(rate as u64))
 }
 
-/// Bytes with a unit.
+/// Formats a number of bytes with a unit.
 fn size(bytes: u64) -> String {
     let units = [(1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
     let unit = units.into_iter().find(|(unit, _)| *unit <= bytes as f64);
@@ -345,8 +346,8 @@ mod tests {
     fn rates_have_units() {
         assert_eq!(parse_rate("1.5M"), Ok(1_500_000));
         assert_eq!(parse_rate("2000"), Ok(2_000));
-        for wrong in ["", "k", "-1M", "1", "NaN", "1T", "ü"] {
-            assert!(parse_rate(wrong).is_err(), "{wrong}");
+        for invalid in ["", "k", "-1M", "1", "NaN", "1T", "ü"] {
+            assert!(parse_rate(invalid).is_err(), "{invalid}");
         }
     }
 

@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     /// Encrypts all datagrams.
     pub(crate) key: Option<String>,
     pub(crate) side: Side,
-    /// The block of a file that is hashed.
+    /// The buffer for the block that is being hashed.
     pub(crate) block: Vec<u8>,
     /// Notifications for the owner of the endpoint, with the local id of their connection.
     pub(crate) notifications: Vec<(u64, Notification)>,
@@ -59,9 +59,9 @@ pub(crate) struct Shared {
 #[derive(Debug, Default)]
 struct Batch {
     datagrams: Vec<u8>,
-    /// The length of each but the last.
+    /// The length of each datagram but the last.
     stride: usize,
-    /// The bytes of the file that each carries.
+    /// The bytes of the file that each datagram carries.
     chunks: Vec<Chunk>,
 }
 
@@ -77,7 +77,7 @@ struct PendingWrite {
 #[derive(Clone, Copy)]
 struct LastProgress {
     /// A number that changes when the transfer makes progress.
-    mark: u64,
+    counter: u64,
     at: Duration,
 }
 
@@ -104,7 +104,7 @@ pub(crate) struct Connection {
     writes: Vec<PendingWrite>,
     hasher: blake3::Hasher,
     hashed: u64,
-    /// The hash of a source that is being read a second time.
+    /// The hash from the first read of a source, while it is read a second time.
     first_hash: Option<blake3::Hash>,
     is_hash_known: bool,
 }
@@ -158,10 +158,10 @@ impl Connection {
         }
         self.outbox = outbox;
         let result = result.and_then(|()| self.send_batch(shared));
-        self.fail_if(now, result, shared);
+        self.fail_on_error(now, result, shared);
     }
 
-    fn fail_if(&mut self, now: Duration, result: io::Result<()>, shared: &mut Shared) {
+    fn fail_on_error(&mut self, now: Duration, result: io::Result<()>, shared: &mut Shared) {
         if let Err(error) = result {
             // The rest of the failed step is dropped.
             self.writes.clear();
@@ -226,8 +226,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads for the stop-and-wait protocol. It has no hash, so the last chunk of a file that has
-    /// changed must not be sent.
+    /// Reads a chunk for the stop-and-wait protocol. That protocol has no hash, so the last chunk
+    /// of a file that has changed must not be sent.
     fn read_in_order(&mut self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         let Content::Source(source) = &self.content else { return Err(changed()) };
         source.check()?;
@@ -304,7 +304,7 @@ impl Connection {
     /// Writes the bytes that have arrived in this buffer.
     pub(crate) fn finish_buffer(&mut self, now: Duration, buffer: &[u8], shared: &mut Shared) {
         let result = self.write(buffer);
-        self.fail_if(now, result, shared);
+        self.fail_on_error(now, result, shared);
     }
 
     fn write(&mut self, buffer: &[u8]) -> io::Result<()> {
@@ -344,7 +344,7 @@ impl Connection {
         match self.hash(now, shared) {
             Ok(true) => return now,
             Ok(false) => (),
-            Err(error) => self.fail_if(now, Err(error), shared),
+            Err(error) => self.fail_on_error(now, Err(error), shared),
         }
         self.timers.values().min().copied().unwrap_or(Duration::MAX)
     }
@@ -357,13 +357,13 @@ impl Connection {
             Content::Partial(partial) => partial.target.size,
             Content::List(_, size) => *size,
         };
-        let Some(reached) = self.transfer.hashable_length() else {
+        let Some(hashable_length) = self.transfer.hashable_length() else {
             // A transfer that begins again needs the hash again.
             self.is_hash_known = false;
             return Ok(false);
         };
         let length = HASH_BLOCK.min(size - self.hashed);
-        if 0 < length && self.hashed + length <= reached {
+        if 0 < length && self.hashed + length <= hashable_length {
             if let Content::Source(source) = &self.content {
                 source.check()?;
             }
@@ -396,10 +396,10 @@ impl Connection {
 
     /// Returns when the transfer last made progress, as sampled by the calls of this method.
     pub(crate) fn progress_at(&mut self, now: Duration) -> Duration {
-        let mark = self.transfer.view().done.wrapping_add(self.hashed);
+        let counter = self.transfer.view().done.wrapping_add(self.hashed);
         let is_being_stored = matches!(self.content, Content::None);
-        let unchanged = self.progress.filter(|last| last.mark == mark && !is_being_stored);
-        self.progress.insert(unchanged.unwrap_or(LastProgress { mark, at: now })).at
+        let unchanged = self.progress.filter(|last| last.counter == counter && !is_being_stored);
+        self.progress.insert(unchanged.unwrap_or(LastProgress { counter, at: now })).at
     }
 
     /// Deletes the received bytes.

@@ -18,7 +18,7 @@ use crate::wire::{self, Cipher, Side};
 
 /// The node id of every peer, because the driver identifies peers by their address.
 pub(crate) const PEER: NodeId = NodeId(0);
-/// The maximum number of queued results of storing a file.
+/// The capacity of the channel for the results of [`Endpoint::store`].
 const MAX_STORE_RESULTS: usize = 1024;
 /// The bytes of an unreadable datagram that the log shows.
 const MAX_LOGGED_BYTES: usize = 40;
@@ -46,7 +46,7 @@ impl Waker {
     }
 
     pub(crate) fn wake(&self) {
-        // Fails only when earlier calls have not been noticed yet.
+        // Fails only if the buffer is full, so a wake-up is already pending.
         let _ = self.0.send(&[0]);
     }
 }

@@ -14,14 +14,14 @@ use chassis::platform::{
 use serde::{Deserialize, Serialize};
 use transfer_protocol::Attributes;
 
-/// The longest part of a name that Linux file systems take, in bytes.
+/// The longest part of a name that Linux file systems accept, in bytes.
 const MAX_COMPONENT_BYTES: usize = 255;
 /// A `ClientHello` with a name of this many bytes still fits every usual path MTU.
 const MAX_NAME_BYTES: usize = 900;
 /// The prefix of the names of partial files. No transfer may use it.
 pub(crate) const PARTIAL: &str = ".ensemble-partial-";
 
-/// Whether a transfer has made a file of this name. A user's file may begin in the same way.
+/// Whether this is the name of a partial file. The prefix alone could also be a user's file.
 fn is_partial(name: &str) -> bool {
     let digits = name.strip_prefix(PARTIAL).and_then(|rest| rest.get(..16));
     digits.is_some_and(|digits| digits.chars().all(|digit| digit.is_ascii_hexdigit()))
@@ -63,7 +63,8 @@ impl RootDirectory {
         Ok(Self(path.to_owned()))
     }
 
-    /// The path of a name, and what is there now. The empty name is the directory itself.
+    /// Returns the path of a name, and its metadata if it exists. The empty name is the directory
+    /// itself.
     pub(crate) fn find(&self, name: &str) -> io::Result<(PathBuf, Option<Metadata>)> {
         if name.is_empty() {
             return Ok((self.0.clone(), Some(self.0.metadata()?)));
@@ -131,21 +132,21 @@ pub(crate) fn attributes(metadata: &Metadata) -> Attributes {
     Attributes { is_directory: metadata.is_dir(), mode: file_mode(metadata), modified_ns }
 }
 
-/// Sets the mode and the modification time, unless the file system has none, as FAT has no modes.
+/// Sets the mode and the modification time, unless the file system does not support them, like FAT.
 pub(crate) fn set_attributes(file: &File, mode: u32, modified_ns: Option<i64>) -> io::Result<()> {
     let time = modified_ns.map(|ns| match Duration::from_nanos(ns.unsigned_abs()) {
         before if ns < 0 => UNIX_EPOCH - before,
         after => UNIX_EPOCH + after,
     });
     let results = [time.map_or(Ok(()), |time| file.set_modified(time)), set_file_mode(file, mode)];
-    let is_real = |error: &io::Error| {
+    let is_fatal = |error: &io::Error| {
         !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported)
     };
-    results.into_iter().filter_map(Result::err).find(is_real).map_or(Ok(()), Err)
+    results.into_iter().filter_map(Result::err).find(is_fatal).map_or(Ok(()), Err)
 }
 
 /// Creates a directory, or updates one. An existing one never becomes more readable, and its owner
-/// can always write to it, because its files follow.
+/// can always write to it, because its files are written next.
 pub(crate) fn make_directory(path: &Path, attributes: Attributes) -> io::Result<()> {
     let is_new = match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => false,

@@ -9,7 +9,7 @@
 //! | `source.rs`, `partial.rs` | a file that is sent, and one that is still arriving |
 //! | `server.rs`, `role.rs` | the process `transfer-server`, its limits and settings |
 //! | `client.rs`, `addresses.rs`, `commands.rs` | `ensemble transfer …` |
-//! | `checks.rs`, `panel/` | its guarantees and its page in the console |
+//! | `checks.rs`, `panel/` | its guarantees and its panel in the console |
 //! | `workload.rs` | the workload of `ensemble test transfer`, and its injected bugs |
 
 mod addresses;
@@ -33,7 +33,7 @@ pub use self::commands::COMMANDS;
 pub use self::role::{ROLES, SERVER};
 pub use self::workload::WORKLOAD;
 
-/// The page in the console.
+/// The panel in the console.
 pub static PANEL: Panel = Panel {
     system: "transfer",
     title: "Transfer",

@@ -18,15 +18,16 @@ use transfer_protocol::Attributes;
 
 use crate::files::{PARTIAL, RootDirectory, make_directory, open_regular, set_attributes};
 
-/// Ends the hidden name of a file that cannot be resumed.
-const TEMPORARY: &str = ".tmp";
+/// The suffix of the hidden name of a file that cannot be resumed.
+const TEMPORARY_SUFFIX: &str = ".tmp";
 /// Hexadecimal digits in a hidden name.
 const DIGITS: usize = 32;
 /// The bytes after the end of the file: the progress, and the modification time of the source.
-const TRAILER: u64 = 16;
+const TRAILER_BYTES: u64 = 16;
 /// An interrupted transfer can be resumed for this long.
 const RESUME_AGE: Duration = Duration::from_secs(24 * 60 * 60);
-const DIFFERENT: &str = "a different file of this name is already here; --force replaces it";
+const DIFFERENT_FILE_ERROR: &str =
+    "a different file of this name is already here; --force replaces it";
 
 /// What happens to a file that already has the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +76,8 @@ impl Drop for HiddenFile {
 }
 
 impl Target {
-    /// Returns the path, and what is there now if the transfer may go on in spite of it.
+    /// Returns the path, and the metadata of an existing file. Fails if that file must not be
+    /// replaced.
     fn check(&self) -> io::Result<(PathBuf, Option<Metadata>)> {
         let (path, found) = self.root.find(&self.name)?;
         let Some(old) = &found else { return Ok((path, None)) };
@@ -85,7 +87,7 @@ impl Target {
             _ if is_directory && old.is_dir() => return Ok((path, found)),
             _ if is_directory => "a file or a link has this name; a directory cannot replace it",
             _ if old.is_dir() => "a directory has this name; a file cannot replace it",
-            Overwrite::Never if !old.is_file() || old.len() != self.size => DIFFERENT,
+            Overwrite::Never if !old.is_file() || old.len() != self.size => DIFFERENT_FILE_ERROR,
             Overwrite::Forced if old.is_symlink() => return Ok((path, None)),
             _ if !old.is_file() => "a link or a device has this name; choose another one",
             Overwrite::Regular | Overwrite::Never | Overwrite::Forced => return Ok((path, found)),
@@ -109,7 +111,7 @@ impl Target {
         self.root.0.join(format!("{PARTIAL}{}", &digits[..DIGITS]))
     }
 
-    /// Creates the hidden file. It is private, unless the result will be what the umask allows.
+    /// Creates the hidden file. It is private, unless the umask decides the final mode.
     fn create(&self) -> io::Result<HiddenFile> {
         if self.attributes.is_some() {
             let path = self.resumable_path();
@@ -121,7 +123,7 @@ impl Target {
             }
         }
         // Another transfer of this name is running, or this is the stop-and-wait protocol.
-        let path = self.root.0.join(format!("{PARTIAL}{}{TEMPORARY}", chassis::secret()));
+        let path = self.root.0.join(format!("{PARTIAL}{}{TEMPORARY_SUFFIX}", chassis::secret()));
         let mode = self.mode(self.check()?.1.as_ref()).map_or(0o666, |_| 0o600);
         let file = lock(options().create_new(true).mode(mode).open(&path)?, &path);
         let file = file.ok_or_else(|| io::Error::other("its temporary file was deleted"))?;
@@ -136,13 +138,14 @@ impl Partial {
         Ok(Self { target, hidden: None })
     }
 
-    /// Continues an earlier transfer of the same file. Returns the bytes that it has left.
+    /// Continues an earlier transfer of the same file. Returns the number of bytes that are already
+    /// there.
     pub(crate) fn resume(&mut self) -> u64 {
         let (path, size) = (self.target.resumable_path(), self.target.size);
         let Some(file) = claim(&path) else { return 0 };
         let mut trailer = [[0; 8]; 2];
         let is_same = file.read_exact_at(trailer.as_flattened_mut(), size).is_ok()
-            && file.metadata().is_ok_and(|metadata| metadata.len() == size + TRAILER)
+            && file.metadata().is_ok_and(|metadata| metadata.len() == size + TRAILER_BYTES)
             && self.target.attributes.is_some_and(|it| it.modified_ns.to_le_bytes() == trailer[1]);
         if !is_same {
             return 0;
@@ -187,7 +190,7 @@ impl Partial {
         if target.overwrite == Overwrite::Never && old.is_some() {
             let is_same =
                 hash(&hidden.file, target.size)? == hash(&open_regular(&path)?, target.size)?;
-            return if is_same { Ok(()) } else { Err(io::Error::other(DIFFERENT)) };
+            return if is_same { Ok(()) } else { Err(io::Error::other(DIFFERENT_FILE_ERROR)) };
         }
         if let Some(mode) = target.mode(old.as_ref()) {
             set_attributes(&hidden.file, mode, target.attributes.map(|it| it.modified_ns))?;
@@ -195,7 +198,7 @@ impl Partial {
         hidden.file.sync_all()?;
         // A file may have appeared during the sync.
         if target.overwrite == Overwrite::Never && path.symlink_metadata().is_ok() {
-            return Err(io::Error::other(DIFFERENT));
+            return Err(io::Error::other(DIFFERENT_FILE_ERROR));
         }
         replace_file(&hidden.path, &path)?;
         // The hidden name may already belong to the next transfer.
@@ -243,7 +246,7 @@ fn lock(file: File, path: &Path) -> Option<File> {
     (change_stamp(&opened) == change_stamp(&named)).then_some(file)
 }
 
-/// How much of interrupted transfers is kept for `--resume`.
+/// The limits on the partial files that are kept for `--resume`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ResumeLimit {
     pub(crate) files: usize,
@@ -251,7 +254,7 @@ pub(crate) struct ResumeLimit {
 }
 
 /// Deletes the hidden files that no transfer uses, except the newest that can be resumed within the
-/// limit. Returns the bytes of those.
+/// limit. Returns the disk usage of the kept files, in bytes.
 pub(crate) fn trim(root: &RootDirectory, limit: ResumeLimit) -> io::Result<u64> {
     let mut found = Vec::new();
     for entry in fs::read_dir(&root.0)?.flatten() {
@@ -259,7 +262,7 @@ pub(crate) fn trim(root: &RootDirectory, limit: ResumeLimit) -> io::Result<u64> 
         let Some(rest) = name.to_str().and_then(|name| name.strip_prefix(PARTIAL)) else {
             continue;
         };
-        let digits = rest.strip_suffix(TEMPORARY).unwrap_or(rest);
+        let digits = rest.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(rest);
         if digits.len() == DIGITS
             && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
             && let Ok(metadata) = entry.metadata()

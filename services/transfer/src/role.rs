@@ -106,7 +106,7 @@ async fn serve(chassis: Chassis) -> anyhow::Result<()> {
     let work = async move {
         let mut serving = tokio::task::spawn_blocking(|| server.run());
         tokio::select! {
-            ended = &mut serving => return ended.context("the thread of the transfers")?,
+            result = &mut serving => return result.context("the thread of the transfers")?,
             () = shutdown.requested() => handle.stop(),
         }
         serving.await.context("the thread of the transfers")?

@@ -27,7 +27,7 @@ use crate::wire::{self, Side};
 const VIEW_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of finished transfers in the view.
 const MAX_RECENT: usize = 5;
-/// The maximum of warnings per second, so that a flood of datagrams does not fill the log.
+/// The maximum number of warnings per second, so that a flood of datagrams does not fill the log.
 const MAX_WARNINGS_PER_SECOND: u32 = 10;
 /// The time until partial files are next trimmed: after an interruption, and otherwise.
 const TRIM_SOON: Duration = Duration::from_millis(500);
@@ -46,11 +46,11 @@ pub(crate) const COUNTERS: [Metric<Handle>; 5] = [
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Transfers at once.
+    /// The maximum number of concurrent transfers.
     pub(crate) sessions: usize,
-    /// Bytes of a file.
+    /// The maximum size of a file, in bytes.
     pub(crate) size: u64,
-    /// Bytes per second of a transfer.
+    /// The maximum rate of a transfer, in bytes per second.
     pub(crate) rate: Option<u64>,
     /// Bytes of the disk that stay free.
     pub(crate) reserve: u64,
@@ -104,7 +104,7 @@ impl Handle {
         self.view.lock().expect("not poisoned").clone()
     }
 
-    /// Ends all transfers at once. Their clients continue them when the server is back.
+    /// Aborts all transfers at once. Their clients resume them when the server is back.
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
         self.waker.wake();
@@ -217,7 +217,8 @@ impl Server {
         }
     }
 
-    /// A name for observers. They need no key, so a server with a key shows them none.
+    /// Returns the file name to show to observers. A server with a key hides names, because
+    /// observers need no key.
     fn label(&self, name: &str) -> String {
         match name {
             "" => "the list of files".to_owned(),

@@ -10,7 +10,7 @@ use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_s
 
 /// The maximum size of a datagram, and of all datagrams that one call sends.
 pub(crate) const MAX_UDP_PAYLOAD: usize = 65_507;
-/// Buffers that one call fills. Each takes many datagrams.
+/// The number of buffers that one call fills. Each holds many datagrams.
 const BUFFERS: usize = 16;
 /// Room for bursts that arrive while this process waits for the CPU. The system may grant less.
 const SOCKET_BUFFER: usize = 4 << 20;
@@ -21,7 +21,7 @@ const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    /// Our address that the peer knows. A machine may have several.
+    /// The local address that the peer sends to. A machine may have several.
     pub(crate) local: Option<IpAddr>,
 }
 
@@ -35,7 +35,8 @@ pub(crate) struct Received {
 
 pub(crate) struct Socket {
     socket: UdpSocket,
-    /// `None` where the system lacks its options, as Wine does. Each datagram then needs a call.
+    /// `None` if the system lacks the socket options, as Wine does. Each datagram then needs a
+    /// call.
     state: Option<UdpSocketState>,
     pub(crate) received: Vec<Received>,
 }
@@ -80,8 +81,9 @@ impl Socket {
                     }
                 }
                 Err(_) if state.max_gso_segments() < segments => has_lost_offload = true,
-                // One datagram fails too, so it was too long for the interface and offload works.
-                // Without a new state, one narrow path would slow all transfers from now on.
+                // A single datagram fails too, so the cause was its length and not the offload. A
+                // new state enables the offload again, or one path with a small MTU would slow all
+                // transfers from now on.
                 Err(_) if has_lost_offload => {
                     self.state = UdpSocketState::new((&self.socket).into()).ok();
                     return;
@@ -119,16 +121,16 @@ impl Socket {
         Ok(count)
     }
 
-    /// Waits until something arrives here or at `wake`.
+    /// Waits until something arrives at this socket or at `wake`.
     pub(crate) fn wait_for_input(&self, timeout: Duration, wake: &UdpSocket) -> io::Result<()> {
         if self.wait(PollFlags::IN, timeout, Some(wake))? {
-            // Another datagram makes the next wait short, which does no harm.
+            // A second wake-up only makes the next wait return early.
             let _ = wake.recv(&mut [0]);
         }
         Ok(())
     }
 
-    /// Returns whether `wake`, or the socket without one, became ready.
+    /// Returns whether `wake` became ready, or this socket if `wake` is `None`.
     fn wait(
         &self,
         flags: PollFlags,

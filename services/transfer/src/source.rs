@@ -11,7 +11,7 @@ use chassis::platform::{FileExt as _, change_stamp, free_space};
 
 /// Above this rate in bytes per second, a second read would delay the transfer, so it happens only
 /// if the file's change stamp differs.
-const FAST: f64 = 50e6;
+const FAST_RATE: f64 = 50e6;
 
 #[derive(Debug)]
 pub(crate) struct Source {
@@ -41,7 +41,7 @@ impl Source {
     /// Whether to read the file again after its last byte. A new change stamp alone is not a
     /// failure, because a rename changes it too.
     pub(crate) fn needs_second_read(&self) -> io::Result<bool> {
-        let is_fast = self.size() as f64 > FAST * self.opened_at.elapsed().as_secs_f64();
+        let is_fast = self.size() as f64 > FAST_RATE * self.opened_at.elapsed().as_secs_f64();
         Ok(!is_fast || change_stamp(&self.file.metadata()?) != change_stamp(&self.metadata))
     }
 }
@@ -56,9 +56,9 @@ pub(crate) fn has_true_size(file: &File) -> io::Result<bool> {
     let metadata = file.metadata()?;
     let size = metadata.len();
     let has_byte = |at| file.read_exact_at(&mut [0], at).is_ok();
-    let ends_there = || (size == 0 || has_byte(size - 1)) && !has_byte(size);
+    let ends_at_size = || (size == 0 || has_byte(size - 1)) && !has_byte(size);
     // A file that has just grown is a changing file, which `check` finds.
-    Ok(metadata.is_file() && (ends_there() || file.metadata()?.len() != size))
+    Ok(metadata.is_file() && (ends_at_size() || file.metadata()?.len() != size))
 }
 
 /// Copies a stream to a private temporary file, because a transfer begins with the size.

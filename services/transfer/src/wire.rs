@@ -97,8 +97,8 @@ pub(crate) enum Side {
 /// Seals the datagrams of one side of a connection, and opens those of the other.
 pub(crate) struct Cipher {
     pub(crate) id: u64,
-    own: LessSafeKey,
-    other: LessSafeKey,
+    sealing_key: LessSafeKey,
+    opening_key: LessSafeKey,
     counter: u64,
     /// The highest counter of the peer, and which ones below it have arrived.
     newest: u64,
@@ -117,11 +117,19 @@ impl Cipher {
             LessSafeKey::new(key.expect("32 bytes"))
         };
         let (client, server) = (derive(Side::Client), derive(Side::Server));
-        let (own, other) = if side == Side::Client { (client, server) } else { (server, client) };
+        let (sealing_key, opening_key) =
+            if side == Side::Client { (client, server) } else { (server, client) };
         // Random, because a restarted server may respond to the same `ClientHello` with the same
         // key.
         let counter = chassis::seed() >> 1;
-        Self { id, own, other, counter, newest: 0, seen: [0; REPLAY_WINDOW as usize / 64] }
+        Self {
+            id,
+            sealing_key,
+            opening_key,
+            counter,
+            newest: 0,
+            seen: [0; REPLAY_WINDOW as usize / 64],
+        }
     }
 
     /// Seals a datagram whose content begins after the header and ends before the tag.
@@ -132,8 +140,11 @@ impl Cipher {
         header[1..9].copy_from_slice(&self.id.to_le_bytes());
         header[9..17].copy_from_slice(&self.counter.to_le_bytes());
         let (content, tag) = content.split_at_mut(content.len() - AES_256_GCM.tag_len());
-        let sealed =
-            self.own.seal_in_place_separate_tag(nonce(self.counter), Aad::from(header), content);
+        let sealed = self.sealing_key.seal_in_place_separate_tag(
+            nonce(self.counter),
+            Aad::from(header),
+            content,
+        );
         tag.copy_from_slice(sealed.expect("a datagram is short").as_ref());
     }
 
@@ -141,7 +152,8 @@ impl Cipher {
     pub(crate) fn open<'a>(&mut self, datagram: &'a mut [u8]) -> Option<&'a mut [u8]> {
         let counter = read_u64(datagram, 9)?;
         let (header, content) = datagram.split_at_mut_checked(SEAL_HEADER)?;
-        let opened = self.other.open_in_place(nonce(counter), Aad::from(header), content).ok()?;
+        let opened =
+            self.opening_key.open_in_place(nonce(counter), Aad::from(header), content).ok()?;
         self.is_new(counter).then_some(opened)
     }
 
@@ -215,6 +227,6 @@ mod tests {
         assert_eq!(server.open(&mut sealed.clone()), None, "repeated");
         assert!(server.open(&mut later.clone()).is_some());
         assert_eq!(server.open(&mut late.clone()), None, "too old");
-        assert!(server.open(&mut overtaken).is_some(), "the old one has taken its place");
+        assert!(server.open(&mut overtaken).is_some(), "reordered, but within the window");
     }
 }

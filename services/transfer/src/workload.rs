@@ -17,9 +17,9 @@ use crate::client::{Addresses, Client, GetOptions, View};
 
 /// Few files, so that clients send the same one.
 const FILES: u32 = 5;
-/// The sizes of the files. Two empty files could not be distinguished.
+/// The sizes of the files. None is empty, because two empty files have the same hash.
 const SIZES: std::ops::Range<usize> = 16..300_000;
-/// Bytes per second, so that a fault hits a transfer in its middle.
+/// Bytes per second, low enough that faults hit running transfers.
 const RATE: u64 = 2_000_000;
 /// The response if the server does not have the file.
 const MISSING: &str = "missing";
@@ -35,7 +35,7 @@ pub static WORKLOAD: Workload = Workload {
     bugs: bugs::BUGS,
 };
 
-/// Identifies a content.
+/// Returns a short hash of the content.
 fn hash(content: &[u8]) -> String {
     blake3::hash(content).to_hex()[..16].to_owned()
 }
@@ -72,7 +72,7 @@ async fn put_and_get(mut client: fault_test::Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Ends a transfer that takes much longer than a restart of the server.
+/// Aborts a transfer that takes much longer than a restart of the server.
 fn abort_when_stuck(transfer: &Client) -> impl FnMut(&View) -> bool + use<> {
     let until = Instant::now() + 5 * transfer.handshake_timeout;
     move |_| Instant::now() < until

@@ -1,4 +1,4 @@
-//! Real servers on loopback, used by our client and by a legacy client, and our client with a
+//! Real servers on loopback, used by a native and by a legacy client, and a native client with a
 //! legacy server. Both legacy peers are written from the course document (`docs/origin.md`).
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use transfer::client::{Addresses, Client, GetOptions, View};
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 const KEY: &str = "0123456789abcdef";
-const PLAIN: GetOptions = GetOptions { resume: false, force: false };
+const DEFAULT_OPTIONS: GetOptions = GetOptions { resume: false, force: false };
 
 /// A server with its own directory.
 struct Server {
@@ -75,7 +75,7 @@ impl Server {
     }
 }
 
-/// Bytes that are different everywhere.
+/// Returns pseudorandom bytes, so that a misplaced chunk is detected.
 fn content(length: usize) -> Vec<u8> {
     let mut content = vec![0; length];
     blake3::Hasher::new().finalize_xof().fill(&mut content);
@@ -104,7 +104,7 @@ fn files_of_all_sizes_are_sent_and_received() {
             let (name, content) = (format!("{length} bytes"), content(length));
             client.put(file(&content), &name, false, &mut |_| true).expect("sent");
             assert!(server.stored(&name).is_some_and(|stored| stored == content), "{name}");
-            client.get(&name, directory.path(), PLAIN, &mut |_| true).expect("received");
+            client.get(&name, directory.path(), DEFAULT_OPTIONS, &mut |_| true).expect("received");
             assert!(fs::read(directory.path().join(&name)).expect("there") == content, "{name}");
         }
         let sizes = client.list("").expect("listed").into_iter().map(|entry| entry.size);
@@ -123,7 +123,7 @@ fn a_transfer_survives_a_crash_of_its_server() {
             (crashes, before) = (1, view.done);
             server.restart();
         }
-        // It continues where it was: the first parts are not sent again.
+        // The transfer resumes, so the first chunks are not sent again.
         assert!(crashes == 0 || view.done == 0 || view.done + 200_000 > before, "{view:?}");
         true
     };
@@ -149,10 +149,12 @@ fn an_interrupted_client_resumes() {
     };
     slow.put(source(), "a", true, &mut { from_half }).expect("sent");
     assert!(server.stored("a").is_some_and(|stored| stored == content));
-    slow.get("a", directory.path(), PLAIN, &mut { until_half }).expect_err("interrupted");
+    slow.get("a", directory.path(), DEFAULT_OPTIONS, &mut { until_half }).expect_err("interrupted");
     assert!(!directory.path().join("a").exists(), "half a file has its name");
-    slow.get("a", directory.path(), GetOptions { resume: true, ..PLAIN }, &mut { from_half })
-        .expect("received");
+    slow.get("a", directory.path(), GetOptions { resume: true, ..DEFAULT_OPTIONS }, &mut {
+        from_half
+    })
+    .expect("received");
     assert!(started.elapsed() > Duration::from_millis(500), "8 MB faster than the limit");
     assert!(fs::read(directory.path().join("a")).expect("there") == content);
 }
@@ -239,7 +241,7 @@ async fn a_file_that_changes_while_it_is_sent_is_not_stored() {
     fs::write(server.path("b"), content(300_000)).expect("written");
     let source = File::options().write(true).open(server.path("b")).expect("opened");
     let into = tempfile::tempdir().expect("a directory");
-    let error = client.get("b", into.path(), PLAIN, &mut rewrite_midway(&source));
+    let error = client.get("b", into.path(), DEFAULT_OPTIONS, &mut rewrite_midway(&source));
     assert!(error.expect_err("changed").to_string().contains("has changed while it was sent"));
     assert!(!into.path().join("b").exists());
 }
@@ -253,7 +255,7 @@ fn a_file_that_is_replaced_while_it_is_sent_arrives_as_its_old_version() {
     };
     let into = tempfile::tempdir().expect("a directory");
     let slow = Client { rate_limit: Some(500_000), ..server.client() };
-    slow.get("a", into.path(), PLAIN, &mut replace).expect("received");
+    slow.get("a", into.path(), DEFAULT_OPTIONS, &mut replace).expect("received");
     assert!(fs::read(into.path().join("a")).expect("received") == content(300_000));
 }
 
@@ -265,7 +267,9 @@ fn get_replaces_a_different_file_only_with_force() {
     source.set_permissions(Permissions::from_mode(0o644)).expect("set");
     client.put(source, "a", false, &mut |_| true).expect("sent");
     let (local, other) = (into.path().join("a"), into.path().join("other"));
-    let get = |force| client.get("a", into.path(), GetOptions { force, ..PLAIN }, &mut |_| true);
+    let get = |force| {
+        client.get("a", into.path(), GetOptions { force, ..DEFAULT_OPTIONS }, &mut |_| true)
+    };
     for old in ["longer", "old"] {
         fs::write(&local, old).expect("written");
         assert!(format!("{:#}", get(false).expect_err(old)).contains("--force"));
@@ -305,7 +309,7 @@ fn a_directory_arrives_with_its_modes_and_times() {
     fs::write(source.join(".ensemble-partial-notes"), "mine").expect("written");
     let sent = client.put_path(&source, "again", false, &mut |_| true).expect("sent");
     assert!(sent.skipped.iter().any(|name| name.ends_with("-notes")), "{sent:?}");
-    client.get("backup/top", &into, PLAIN, &mut |_| true).expect("received");
+    client.get("backup/top", &into, DEFAULT_OPTIONS, &mut |_| true).expect("received");
     for top in [server.path("backup/top"), into.join("top")] {
         assert_eq!(fs::read(top.join(".git/.secret")).expect("there"), b"secret");
         for (name, expected) in modes {
@@ -313,12 +317,12 @@ fn a_directory_arrives_with_its_modes_and_times() {
             assert_eq!((mode(&top.join(name)), modified), (expected & 0o777, time), "{name}");
         }
     }
-    // A link at the receiver leads nowhere.
+    // The receiver does not follow links.
     let outside = tempfile::tempdir().expect("a directory");
     symlink(outside.path(), server.path("out")).expect("a link");
     client.put(file(b"x"), "out/a", false, &mut |_| true).expect_err("a link");
     symlink(outside.path(), into.join("backup")).expect("a link");
-    let forced = GetOptions { force: true, ..PLAIN };
+    let forced = GetOptions { force: true, ..DEFAULT_OPTIONS };
     client.get("backup", &into, forced, &mut |_| true).expect_err("a link");
     assert_eq!(fs::read_dir(outside.path()).expect("readable").count(), 0);
 }
@@ -452,7 +456,7 @@ fn legacy_receive(socket: &UdpSocket, delimiter: &str) -> (String, Vec<u8>) {
 }
 
 #[test]
-fn a_legacy_client_sends_to_our_server() {
+fn a_legacy_client_sends_to_a_native_server() {
     let server = Server::start(&[]);
     server.client().list("").expect("it serves");
     for delimiter in [" | ", "|"] {
@@ -466,7 +470,7 @@ fn a_legacy_client_sends_to_our_server() {
 }
 
 #[test]
-fn our_client_sends_to_a_legacy_server() {
+fn a_native_client_sends_to_a_legacy_server() {
     for delimiter in [" | ", "|"] {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
         let client = Client::new(socket.local_addr().expect("bound"), DEADLINE);
@@ -482,19 +486,19 @@ fn our_client_sends_to_a_legacy_server() {
 fn a_legacy_server_never_gets_the_end_of_a_changed_file() {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let server = socket.local_addr().expect("bound");
-    let own = socket.try_clone().expect("open");
+    let control_socket = socket.try_clone().expect("open");
     let receiving = thread::spawn(move || legacy_receive(&socket, "|"));
     let client = Client { rate_limit: Some(50_000), ..Client::new(server, DEADLINE) };
     let source = file(&content(50_000));
     let sent = source.try_clone().expect("open");
     let error = client.put(sent, "a", false, &mut rewrite_midway(&source)).expect_err("changed");
     assert!(error.to_string().contains("has changed while it was sent"), "{error}");
-    own.send_to(b"end|0|", server).expect("sent");
+    control_socket.send_to(b"end|0|", server).expect("sent");
     assert!(receiving.join().expect("received").1.len() < 50_000);
 }
 
 #[tokio::test]
-async fn commands_find_the_server_that_runs_here() {
+async fn commands_find_the_local_server() {
     let server = Server::start(&[]);
     server.client().list("").expect("it serves");
     let shell =

@@ -55,7 +55,7 @@ class Session:
         status, output = self.request("/run", {"system": system, "words": words})
         assert status == http.client.OK, f"{line}: {output[:300]}"
         events = [json.loads(each) for each in output.splitlines()]
-        responses = [event["answer"] for event in events if "answer" in event]
+        responses = [event["response"] for event in events if "response" in event]
         assert responses, f"{line}: {output[:300]}"
         return responses[-1], events[-1]["done"]["trace_id"]
 

@@ -86,43 +86,48 @@ impl Clients {
         self.paths = responses.paths.iter().copied().map(Path).collect();
     }
 
-    /// Sends requests for this long. Later responses do not count.
+    /// Sends requests for `duration`. Later responses are not counted.
     pub(super) async fn run(
         &self,
         operation: Operation,
         clients: usize,
-        length: Duration,
+        duration: Duration,
         seed: usize,
     ) -> anyhow::Result<Tally> {
-        let end = Instant::now() + length;
+        let deadline = Instant::now() + duration;
         let mut running = JoinSet::new();
         for client in 0..clients {
             // Each client of each round has its own random numbers.
             let random = StdRng::seed_from_u64((seed << 16 | client) as u64);
-            running.spawn(self.clone().client(operation, random, end));
+            running.spawn(self.clone().client(operation, random, deadline));
         }
-        Tally::collect(running, length).await
+        Tally::collect(running, duration).await
     }
 
-    /// Runs one round that counts.
+    /// Runs one measured round.
     pub(super) async fn round(
         &self,
         rounds: &mut Rounds,
         operation: Operation,
         clients: usize,
-        length: Duration,
+        duration: Duration,
     ) -> anyhow::Result<()> {
         let seed = (rounds.count() + 1) << 8 | clients;
-        rounds.run(self.run(operation, clients, length, seed)).await
+        rounds.run(self.run(operation, clients, duration, seed)).await
     }
 
-    async fn client(mut self, operation: Operation, mut random: StdRng, end: Instant) -> Tally {
+    async fn client(
+        mut self,
+        operation: Operation,
+        mut random: StdRng,
+        deadline: Instant,
+    ) -> Tally {
         let mut tally = Tally::default();
         loop {
             let sent = Instant::now();
             let outcome = self.request(operation, &mut random).await;
             let received = Instant::now();
-            if received >= end {
+            if received >= deadline {
                 return tally;
             }
             match outcome {
@@ -223,7 +228,7 @@ pub(super) fn keys(count: usize) -> Arc<[Bytes]> {
     (0..count).map(|_| key(&mut random)).collect()
 }
 
-/// A random key of 16 bytes: so long that none repeats.
+/// A random key of 16 bytes, long enough to avoid collisions.
 fn key(random: &mut StdRng) -> Bytes {
     format!("{:016x}", random.random::<u64>()).into()
 }

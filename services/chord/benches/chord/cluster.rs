@@ -1,4 +1,4 @@
-//! Six processes on loopback: our nodes with their registry, or a relay.
+//! Six processes on loopback: Chord nodes with their registry, or a relay.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -18,16 +18,16 @@ pub(super) const REPLICAS: usize = 3;
 /// Six processes. Dropping this kills them.
 #[derive(Debug)]
 pub(super) struct Cluster {
-    /// Only ours have a registry.
+    /// `None` for the relay.
     pub(super) registry: Option<Process>,
     pub(super) processes: Vec<Process>,
     pub(super) addresses: [SocketAddr; NODES],
 }
 
 impl Cluster {
-    /// Starts our registry and nodes, and waits until all know each other. The nodes start one
-    /// after another, so that each always gets the same id.
-    pub(super) async fn ours() -> anyhow::Result<Self> {
+    /// Starts the registry and the Chord nodes, and waits until all know each other. The nodes
+    /// start one after another, so that each always gets the same id.
+    pub(super) async fn native() -> anyhow::Result<Self> {
         let [registry_address] = free_addresses();
         let binary = env!("CARGO_BIN_EXE_chord-registry");
         let mut registry = start("registry", binary, [registry_address.to_string(), BITS.into()])?;
@@ -45,12 +45,12 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a relay in which each process can forward to each.
+    /// Starts a relay in which each process can forward to every other.
     pub(super) async fn relay() -> anyhow::Result<Self> {
         let addresses: [_; NODES] = free_addresses();
         let mut cluster = Self { registry: None, processes: Vec::new(), addresses };
         for address in addresses {
-            // Its name is its address, as in the paths of our nodes.
+            // Its name is its address, as in the paths of Chord nodes.
             let (name, next) = (address.to_string(), addresses.into());
             let mut process = PeerServer::Relay { name, address, next, routed: true }.start()?;
             process.listening(address).await?;

@@ -1,6 +1,6 @@
-//! Finds: rate, latency, and the resources that they use. Rounds of ours and of the relay take
-//! turns. Each request to the relay takes the path of a find in the round before, so that both pass
-//! the same nodes equally often.
+//! Finds: rate, latency, and the resources that they use. Rounds of Chord and of the relay
+//! alternate. Each request to the relay takes the path of a find in the round before, so that both
+//! pass the same nodes equally often.
 
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::load::Tally;
@@ -18,16 +18,16 @@ pub(super) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), (
 pub(super) const LIMIT: &str = "limited by the network's round trips";
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let (ours, relay) = (Cluster::ours().await?, Cluster::relay().await?);
+    let (native, relay) = (Cluster::native().await?, Cluster::relay().await?);
     let keys = keys(schedule.keys);
-    let clients = Clients::connect(&ours, keys.clone()).await?;
+    let clients = Clients::connect(&native, keys.clone()).await?;
     let mut relay_clients = Clients::connect(&relay, keys).await?;
     clients.fill().await?;
     let mut sections = Vec::new();
     for count in CLIENTS {
         relay_clients.follow(&clients.run(Operation::Find, count, schedule.warm_up, 0).await?);
         relay_clients.run(Operation::Relay, count, schedule.warm_up, 0).await?;
-        let mut rounds = Rounds::new(&ours.processes);
+        let mut rounds = Rounds::new(&native.processes);
         let mut peer = Rounds::new(&relay.processes);
         for _ in 0..schedule.rounds {
             clients.round(&mut rounds, Operation::Find, count, schedule.round).await?;
@@ -39,27 +39,27 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     Ok(sections)
 }
 
-fn section(clients: usize, ours: &Rounds, peer: &Rounds) -> Section {
+fn section(clients: usize, native: &Rounds, peer: &Rounds) -> Section {
     let title =
         format!("find a value of 64 bytes through a random node of six, clients: {clients}");
     let mut section = Section::new(title, "a bare tonic relay with the same paths");
-    section.add(ours.compare_with(peer, "finds").goal(GOAL));
-    let (sum, peer_sum) = (ours.sum(), peer.sum());
+    section.add(native.compare_with(peer, "finds").goal(GOAL));
+    let (sum, peer_sum) = (native.sum(), peer.sum());
     let quantiles = PERCENTILES.map(|(_, quantile)| quantile);
     let latencies = sum.latency_ms(quantiles).into_iter().zip(peer_sum.latency_ms(quantiles));
-    for ((name, _), (ours, peer)) in PERCENTILES.iter().zip(latencies) {
-        section.add(Figure::new(format!("latency {name}"), "ms", ours).against(peer));
+    for ((name, _), (native, peer)) in PERCENTILES.iter().zip(latencies) {
+        section.add(Figure::new(format!("latency {name}"), "ms", native).against(peer));
     }
     let (nodes, peer_nodes) = (mean_nodes(&sum), mean_nodes(&peer_sum));
     section.add(Figure::new("nodes on the path", "", nodes).against(peer_nodes));
-    let (cost, peer_cost) = (ours.cost_us(), peer.cost_us());
+    let (cost, peer_cost) = (native.cost_us(), peer.cost_us());
     for (index, label) in ["all nodes", "the client"].into_iter().enumerate() {
         let figure = Figure::new(format!("CPU time per request, {label}"), "µs", cost[index]);
         section.add(figure.against(peer_cost[index]));
     }
     let each = Figure::new("CPU time per request and node", "µs", cost[0] / nodes);
     section.add(each.against(peer_cost[0] / peer_nodes));
-    section.note(format!("ours: {}", ours.note(LIMIT)));
+    section.note(format!("ours: {}", native.note(LIMIT)));
     section.note(format!("the relay: {}", peer.note(LIMIT)));
     section
 }

@@ -11,21 +11,21 @@ use super::cluster::Cluster;
 
 /// The memory of an idle process, in MiB.
 const GOAL: Goal = Goal::AtMost(12.0);
-/// Starts and saves still cause work for this long.
+/// The wait before a measurement, because startup and saves cause background work.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut section = Section::new("idle: six nodes and their registry", "");
-    let cluster = Cluster::ours().await?;
-    watch(&mut section, "empty", &cluster, schedule).await?;
+    let cluster = Cluster::native().await?;
+    measure_usage(&mut section, "empty", &cluster, schedule).await?;
     Clients::connect(&cluster, keys(schedule.keys)).await?.fill().await?;
     let with_keys = format!("{} keys", number(schedule.keys as f64));
-    watch(&mut section, &with_keys, &cluster, schedule).await?;
+    measure_usage(&mut section, &with_keys, &cluster, schedule).await?;
     section.note("keys of 16 bytes, values of 64, each on four nodes");
     Ok(vec![section])
 }
 
-async fn watch(
+async fn measure_usage(
     section: &mut Section,
     when: &str,
     cluster: &Cluster,

@@ -15,8 +15,8 @@ use testing::bench::{self, Options, peer::PeerServer};
 
 /// Measure the hash ring, and print each figure beside that of a peer
 ///
-/// All processes listen on loopback and end with the benchmark. It fails only when something cannot
-/// be measured, whether or not the goals are met.
+/// All processes listen on loopback and exit with the benchmark. The benchmark fails only when
+/// something cannot be measured, not when a goal is missed.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {

@@ -11,7 +11,7 @@ use super::cluster::{Cluster, REPLICAS};
 use super::finds::{CLIENTS, LIMIT, PERCENTILES, mean_nodes};
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let cluster = Cluster::ours().await?;
+    let cluster = Cluster::native().await?;
     let clients = Clients::connect(&cluster, keys(1)).await?;
     let title = format!("save a value of 64 bytes through a random node of six, r = {REPLICAS}");
     let mut section = Section::new(title, "");

@@ -21,9 +21,9 @@ use crate::{
     Chord, Fingerprint, Id, Interval, Key, Page, Peer, PeerRequest, PeerResponse, Purpose,
 };
 
-/// Comparisons of one repair, after which the next maintenance round continues.
+/// The maximum number of comparisons in one repair. The next maintenance round starts again.
 const ROUNDS_LIMIT: u32 = 8;
-/// Maintenance rounds without a comparison after which a node no longer counts as replicating here.
+/// Maintenance rounds without a comparison after which a [`Primary`] is forgotten.
 const PRIMARY_TICKS: u32 = 12;
 const PRIMARIES_LIMIT: usize = 64;
 
@@ -39,7 +39,7 @@ pub(crate) struct Primary {
 #[derive(Debug)]
 pub(crate) struct Repair {
     interval: Interval,
-    /// The ranges that remain. The first one continues after this key.
+    /// The ranges that remain. The first one continues after the key `after`.
     ranges: VecDeque<(Id, Id)>,
     after: Option<(Id, Key)>,
     /// The last key of the page that was sent, and whether to send the page again.
@@ -54,7 +54,7 @@ pub(crate) struct Repair {
 pub(crate) enum RepairKind {
     /// Both nodes get the same items.
     Sync,
-    /// The peer gets the items that do not belong here.
+    /// The peer gets the misplaced items that it owns.
     Offer,
 }
 
@@ -104,7 +104,7 @@ impl Chord {
         );
     }
 
-    /// The owner of a misplaced item was found. Offers all items from there up to the owner.
+    /// The owner of a misplaced item was found. Offers it all items from `id` up to its own id.
     pub(crate) fn offer(&mut self, peer: &Peer, id: Id, out: &mut Outbox<Self>) {
         let before = Id(id.0.wrapping_sub(1) & self.id_space.last().0);
         let interval = Interval::new(before, peer.id);
@@ -173,12 +173,12 @@ impl Chord {
 
     fn on_same(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
         let repair = self.repairs.get(&(peer.id, RepairKind::Sync));
-        let has_everything = repair.is_some_and(|it| it.interval == self.stored_interval());
-        if has_everything {
+        let covers_all_items = repair.is_some_and(|it| it.interval == self.stored_interval());
+        if covers_all_items {
             self.announce_leave(peer, out);
         }
         self.finish_comparison(peer, out);
-        if !has_everything {
+        if !covers_all_items {
             // The hand-over may have waited for this comparison.
             self.hand_over(out);
         }
@@ -216,7 +216,7 @@ impl Chord {
         let interval = repair.interval;
         repair.rounds += 1;
         if ROUNDS_LIMIT < repair.rounds {
-            // Writes arrive faster than they can be compared. All older items have been.
+            // Writes arrive faster than they can be compared. All older items are already synced.
             self.repairs.remove(&(peer.id, RepairKind::Sync));
             return self.on_keys_fetched(peer, out);
         }
@@ -277,7 +277,7 @@ impl Chord {
         self.send_request(peer, PeerRequest::Replicate(items), Purpose::Repair(kind), out);
     }
 
-    /// Deletes the items of a page that their owner has.
+    /// Deletes the misplaced items of the current page, now that their owner has them.
     fn delete_offered_page(&mut self, peer: &Peer) {
         let Some(repair) = self.repairs.get(&(peer.id, RepairKind::Offer)) else { return };
         let Some((first, last)) = repair.ranges.front().copied() else { return };

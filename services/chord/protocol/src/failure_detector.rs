@@ -58,7 +58,7 @@ impl FailureDetector {
         self.left.remove(&id);
     }
 
-    /// The suspected node whose last retry is the longest ago.
+    /// The suspected node that was least recently retried.
     fn next_suspected(&mut self) -> Option<Peer> {
         self.suspected.rotate_left(usize::from(!self.suspected.is_empty()));
         self.suspected.back().cloned()
@@ -117,8 +117,8 @@ impl Chord {
     /// meanwhile, so the successor must accept it again and the replicas must be compared before it
     /// continues.
     pub(crate) fn detect_suspension(&mut self) {
-        let longest = self.config.stabilize_interval + self.config.rpc_timeout;
-        if self.now <= self.last_tick + longest || self.successors.is_empty() {
+        let max_tick_gap = self.config.stabilize_interval + self.config.rpc_timeout;
+        if self.now <= self.last_tick + max_tick_gap || self.successors.is_empty() {
             return;
         }
         self.last_tick = self.now;
@@ -153,14 +153,14 @@ impl Chord {
 
     /// The peer with this id if it is in one of the tables.
     fn known_peer(&self, id: Id) -> Option<Peer> {
-        let ours = self.successors.iter().chain(&self.predecessor);
-        ours.chain(self.fingers.all()).find(|peer| peer.id == id).cloned()
+        let neighbours = self.successors.iter().chain(&self.predecessor);
+        neighbours.chain(self.fingers.all()).find(|peer| peer.id == id).cloned()
     }
 
     /// Counts the timeout of a request. The node is pinged again at once, or suspected after too
     /// many. Requests that were sent before the last timeout do not count, because one short pause
-    /// makes all of them time out. So a suspended node is only suspected after a pause that is long
-    /// enough for `detect_suspension`.
+    /// makes all of them time out. A suspended node is therefore suspected only after a pause that
+    /// its own `detect_suspension` notices.
     fn count_timeout(&mut self, peer: &Peer, sent_at: Duration, out: &mut Outbox<Self>) {
         if self.detector.is_gone(peer.id) || self.known_peer(peer.id).is_none() {
             return;

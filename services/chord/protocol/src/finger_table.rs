@@ -98,14 +98,14 @@ impl Chord {
         }
         for _ in 0..self.id_space.bits() {
             let index = self.fingers.next;
-            let begin = self.id_space.finger_start(self.config.me.id, index);
-            match self.next_hop(begin, &[]) {
+            let start = self.id_space.finger_start(self.config.me.id, index);
+            match self.next_hop(start, &[]) {
                 Some((peer, Reason::Responsible)) => {
                     self.fingers.set(index, &peer);
                 }
                 Some((peer, _)) => {
                     self.fingers.fixing = true;
-                    return self.look_up_through(&peer, begin, Goal::Finger(index), out);
+                    return self.look_up_through(&peer, start, Goal::Finger(index), out);
                 }
                 None => return,
             }
@@ -121,7 +121,7 @@ impl Chord {
             Some(peer) if !self.detector.is_gone(peer.id) => {
                 self.fingers.set(index, peer);
             }
-            // Skip this finger until the next turn.
+            // Skip this finger until the next pass over the table.
             Some(_) | None => self.fingers.next = (index + 1) % self.id_space.bits(),
         }
     }

@@ -10,11 +10,11 @@ use crate::{Hop, Interval, Mode, Operation, Outcome, Peer};
 /// A request from a local caller, which chooses the request id.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// Executes an operation on the ring within this time.
+    /// Executes an operation on the ring, with a timeout.
     Execute(RequestId, Operation, Mode, Duration),
     /// Cancels the request with this id.
     Cancel(RequestId),
-    /// Adds contacts: nodes that may belong to this ring or to another part of a partitioned ring.
+    /// Sets the contacts: nodes that may be in this ring, or in another part of a partitioned ring.
     SetContacts(Vec<Peer>),
     /// The address of this peer belongs to another node.
     WrongPeer(Peer),
@@ -79,7 +79,7 @@ pub enum Event {
     Predecessor(Option<Peer>),
     /// The first successor changed.
     Successor(Peer),
-    /// A node counts as dead.
+    /// A node is suspected, and treated as dead.
     Suspected(Peer),
     /// A suspected node responded again.
     SuspicionCleared(Peer),

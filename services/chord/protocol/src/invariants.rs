@@ -127,8 +127,8 @@ impl<'a> Invariants<'a> {
     pub fn fingers(&self, finger: impl Fn(Id, u32) -> Option<Id>) -> Vec<String> {
         let check = |id: &Id| {
             (0..self.id_space.bits()).find_map(|index| {
-                let begin = self.id_space.finger_start(*id, index);
-                let (expected, _) = self.members.range(begin..).chain(&self.members).next()?;
+                let start = self.id_space.finger_start(*id, index);
+                let (expected, _) = self.members.range(start..).chain(&self.members).next()?;
                 // A finger that points to the member itself may be missing.
                 let known = finger(*id, index).unwrap_or(*id);
                 let number = index + 1;
@@ -154,7 +154,7 @@ impl<'a> Invariants<'a> {
         after.chain(self.members.range(..id)).map(|(id, _)| *id)
     }
 
-    /// The member before an id; the same if it is alone.
+    /// The member before `id`, or `id` itself if it is the only member.
     fn before(&self, id: Id) -> Id {
         let before = self.members.range(..id).next_back();
         before.or_else(|| self.members.last_key_value()).map_or(id, |(id, _)| *id)
@@ -171,8 +171,8 @@ fn rings(next: &BTreeMap<Id, Id>) -> Vec<Vec<Id>> {
         while let Some(after) = next.get(&at) {
             if let Some(walk) = walks.insert(at, start) {
                 if walk == start {
-                    let begin = path.iter().position(|id| *id == at).unwrap_or_default();
-                    rings.push(path.split_off(begin));
+                    let cycle_start = path.iter().position(|id| *id == at).unwrap_or_default();
+                    rings.push(path.split_off(cycle_start));
                 }
                 break;
             }
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn appendages_are_no_violation() {
+    fn appendages_are_allowed() {
         assert_eq!(one_ring(&[(7, &[])]), [""; 0]);
         assert_eq!(one_ring(&[(7, &[24])]), [""; 0], "the only other one is dead");
         // 16 has just joined, and 2 does not know it yet.

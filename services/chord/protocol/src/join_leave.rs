@@ -64,7 +64,7 @@ impl Chord {
         self.look_up_through(&contact, next, Goal::Join, out);
     }
 
-    /// The timeout of a request.
+    /// The timeout of a request to another node. It grows while this node joins a slow ring.
     pub(crate) fn rpc_timeout(&self) -> Duration {
         let doublings = match &self.phase {
             Phase::Joining(joining) => joining.timeout_doublings,
@@ -184,8 +184,8 @@ impl Chord {
         }
     }
 
-    /// Whether a node is joining through this one. In a small ring, every node that replicates here
-    /// is a successor, except one that is joining.
+    /// Whether a node is joining through this one. In a small ring, every node that replicates to
+    /// this one is a successor, except one that is joining.
     fn is_being_joined(&self) -> bool {
         let known = |id: &Id| self.successors.iter().any(|peer| peer.id == *id);
         self.successors.len() < self.config.replicas && !self.primaries.keys().all(known)
@@ -213,7 +213,7 @@ impl Chord {
             return;
         }
         match self.store.first_outside(&[self.stored_interval()]) {
-            // The key arrived while the successor was unknown or another one.
+            // The key arrived while the successor was unknown, or was a different node.
             Some((id, _)) if !self.is_offering() => {
                 self.look_up_through(&successor, id, Goal::Misplaced, out);
             }
@@ -242,7 +242,7 @@ impl Chord {
         matches!(self.phase, Phase::Leaving(_)) && self.successors.is_empty()
     }
 
-    /// The intervals that this node stores, its own and the replicated ones.
+    /// The interval that covers this node's own keys and its replicas.
     pub(crate) fn stored_interval(&self) -> Interval {
         Interval::new(self.successor().id, self.config.me.id)
     }

@@ -175,15 +175,15 @@ struct PendingRpc {
 enum Purpose {
     /// Notifies the successor of this node, and requests the successor's predecessor.
     Notify,
-    /// Becomes the first successor if it is a member.
+    /// The peer becomes the first successor if it is a member.
     Candidate,
     /// Checks whether the node is alive.
     Ping,
     /// Retries a suspected node, which may be in another part of a partitioned ring.
     Probe,
-    /// Becomes the successor when this node joins.
+    /// The peer becomes the successor of this joining node.
     Join,
-    /// Acknowledges that this node leaves.
+    /// Announces that this node leaves.
     Leave,
     /// Belongs to the lookup with this request id.
     Lookup(RequestId),
@@ -232,7 +232,7 @@ pub struct Chord {
     /// Successors that are full.
     full: BTreeSet<Id>,
     member_count: member_count::State,
-    /// Number and time of the maintenance rounds.
+    /// The number of maintenance rounds so far.
     ticks: u64,
     last_tick: Duration,
     totals: Totals,

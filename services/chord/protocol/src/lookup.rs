@@ -185,7 +185,7 @@ impl Chord {
         let Some((peer, reason)) = next.filter(|_| lookup.path.len() < HOPS_LIMIT) else {
             return self.retry_later(request_id, out);
         };
-        let first = lookup.path.len() == 1;
+        let is_first_hop = lookup.path.len() == 1;
         if reason == Reason::Responsible {
             return self.send_to_owner(request_id, &peer, reason, out);
         }
@@ -194,7 +194,7 @@ impl Chord {
         }
         lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: false });
         match (&lookup.goal, lookup.mode) {
-            (Goal::Execute(_, operation), Mode::Recursive) if first => {
+            (Goal::Execute(_, operation), Mode::Recursive) if is_first_hop => {
                 lookup.unresolved_writes += u32::from(operation.is_write());
                 let (operation, mut path) = (operation.clone(), lookup.path.clone());
                 if let Some(hop) = path.last_mut() {
@@ -210,7 +210,7 @@ impl Chord {
                 self.send(&peer, Body::Route(route), out);
             }
             (_, Mode::Iterative | Mode::Recursive) => {
-                let request = lookup.step();
+                let request = lookup.next_hop_request();
                 self.send_request(&peer, request, Purpose::Lookup(request_id), out);
             }
         }
@@ -283,7 +283,7 @@ impl Chord {
             }
             return self.reroute(request_id, from, out);
         };
-        // Every hop must be closer to the id, so that the lookup ends.
+        // Every hop must be closer to the id, so that the lookup terminates.
         let remaining = |peer: &Peer| self.id_space.distance(peer.id, lookup.target);
         if reason != Reason::Responsible && remaining(from) <= remaining(&peer) {
             return self.reroute(request_id, from, out);
@@ -320,7 +320,7 @@ impl Chord {
                 && !lookup.excluded.contains(&hop.peer.id)
         };
         let last = lookup.path.iter().rev().find(trusted).map(|hop| hop.peer.clone());
-        let (target, request) = (lookup.target, lookup.step());
+        let (target, request) = (lookup.target, lookup.next_hop_request());
         match last {
             Some(last) if last != me => {
                 self.send_request(&last, request, Purpose::Lookup(request_id), out)
@@ -335,9 +335,9 @@ impl Chord {
         }
     }
 
-    /// Schedules the next attempt for a local caller. Lookups for the node itself end here, because
-    /// maintenance repeats them. A leaving node does not retry either, because its callers can use
-    /// another node.
+    /// Schedules the next attempt for a local caller. The node's internal lookups fail instead,
+    /// because maintenance repeats them. A leaving node does not retry either, because its callers
+    /// can use another node.
     pub(crate) fn retry_later(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         let leaving = self.is_leaving();
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
@@ -382,7 +382,7 @@ impl Chord {
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let current = lookup.expected.take();
         let late = current.is_none_or(|expected| !self.pending.contains_key(&expected));
-        // After the timeout, only a result that was executed counts.
+        // After the timeout, a rejection is ignored, but the result of an execution is used.
         if path.first().is_none_or(|hop| hop.peer != self.config.me)
             || (late && matches!(outcome, Outcome::Rejected(_)))
         {
@@ -471,9 +471,9 @@ impl Chord {
 
     pub(crate) fn on_deadline(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
         let Some(request_id) = self.callers.get(&caller).copied() else { return };
-        let (own, member) = (self.has_pending_write(request_id), self.is_member());
+        let (is_replicating, member) = (self.has_pending_write(request_id), self.is_member());
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
-        lookup.unresolved_writes += u32::from(own);
+        lookup.unresolved_writes += u32::from(is_replicating);
         let error = if member { lookup.reason } else { OperationError::NotReady };
         self.fail(request_id, error, out);
     }
@@ -518,7 +518,7 @@ impl Operation {
 }
 
 impl Lookup {
-    fn step(&self) -> PeerRequest {
+    fn next_hop_request(&self) -> PeerRequest {
         let trace = match &self.goal {
             Goal::Execute(_, operation) => operation.trace,
             Goal::Join | Goal::StrongStabilize | Goal::Finger(_) | Goal::Misplaced => {

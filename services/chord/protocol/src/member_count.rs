@@ -1,7 +1,7 @@
 //! Counts the members. A message goes once round the ring, from first successor to first successor.
-//! If it returns after exactly one turn, Zave's invariant holds for the nodes on its way: there is
-//! one ring, in order. Otherwise the node that began is not on the ring. A second round announces
-//! the result.
+//! If it returns after exactly one turn, Zave's invariant holds for the nodes on its path: there is
+//! one ring, in order. Otherwise the node that began the count is not on the ring. A second round
+//! announces the result.
 //!
 //! A node begins a count when it has not seen one for a while.
 
@@ -79,7 +79,7 @@ impl Chord {
         1 << self.id_space.bits()
     }
 
-    /// Forwards a count, or ends the node's own.
+    /// Forwards a count, or completes it if this node began it.
     pub(crate) fn on_member_count(&mut self, count: MemberCount, out: &mut Outbox<Self>) {
         if count.origin == self.config.me {
             return self.on_count_returned(count, out);
@@ -99,9 +99,9 @@ impl Chord {
             self.member_count.in_flight = None;
             return;
         }
-        let right = count.distance == self.id_count();
-        self.member_count.on_ring = Some(right);
-        if !right {
+        let is_on_ring = count.distance == self.id_count();
+        self.member_count.on_ring = Some(is_on_ring);
+        if !is_on_ring {
             self.member_count.in_flight = None;
             Self::emit(Event::OffRing, out);
             return;

@@ -38,9 +38,9 @@ pub enum PeerRequest {
     Replicate(Vec<Item>),
     /// Compares the items of sender and receiver.
     Compare {
-        /// In this interval.
+        /// The interval to compare.
         interval: Interval,
-        /// Of the sender's items.
+        /// The fingerprint of the sender's items.
         fingerprint: Fingerprint,
     },
     /// Lists the sender's items in this page, and requests the differences.
@@ -226,7 +226,7 @@ pub struct Route {
 }
 
 /// Counts the members: each node forwards it to its first successor, once round the ring. It also
-/// shows that the ring is one and in order.
+/// shows that there is one ordered ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberCount {
     /// The node that began it.

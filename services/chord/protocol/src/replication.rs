@@ -247,8 +247,8 @@ impl Chord {
         let limit = self.config.bytes_limit.saturating_mul(REPLICA_LIMIT_FACTOR);
         for item in items {
             // Removals are always accepted, because they free space.
-            let needs_room = matches!(item.content, Content::Value(_));
-            if (needs_room && limit <= self.store.bytes()) || !self.id_space.contains(item.id) {
+            let needs_space = matches!(item.content, Content::Value(_));
+            if (needs_space && limit <= self.store.bytes()) || !self.id_space.contains(item.id) {
                 return false;
             }
             self.store.merge(item, self.now, self.config.tombstone_ttl);
@@ -273,8 +273,8 @@ impl Chord {
 
     /// Whether a write of this lookup waits for replicas at this node.
     pub(crate) fn has_pending_write(&self, request_id: RequestId) -> bool {
-        let own = |caller: &Caller| matches!(caller, Caller::Own(of) if *of == request_id);
-        self.writes.values().any(|write| own(&write.caller))
+        let is_own = |caller: &Caller| matches!(caller, Caller::Own(id) if *id == request_id);
+        self.writes.values().any(|write| is_own(&write.caller))
     }
 }
 

@@ -95,7 +95,7 @@ impl Chord {
             Some(known) if self.id_space.is_between(from.id, known.id, self.config.me.id) => {
                 self.set_predecessor(Some(from.clone()), out);
             }
-            // Only if the current predecessor is dead.
+            // The sender replaces the current predecessor only if that one is dead.
             Some(known) => {
                 self.next_predecessor = Some(from.clone());
                 self.ping(&known, out);
@@ -164,7 +164,7 @@ impl Chord {
         match self.phase {
             _ if !info.member => (),
             Phase::Member => self.strong_stabilize(from, out),
-            // A successor for the keys was found after all.
+            // The suspected node is alive, so it can take the keys.
             Phase::Leaving(_) if self.leaves_without_successor() => {
                 self.detector.remove_suspected(from.id);
                 self.adopt_successor(from, &info.successors, out);
@@ -281,11 +281,11 @@ impl Chord {
     /// Records whether the first successor accepts this node as predecessor. Before it does, it may
     /// have served this node's interval, so the keys must be compared again afterwards.
     fn set_accepted(&mut self, by: Option<Id>, out: &mut Outbox<Self>) {
-        let agrees_now = by.is_some() && self.accepted_by != by;
+        let newly_accepted = by.is_some() && self.accepted_by != by;
         self.accepted_by = by;
         if by.is_none() {
             self.ready = None;
-        } else if agrees_now && self.ready.is_none() {
+        } else if newly_accepted && self.ready.is_none() {
             self.synced.clear();
             self.compare_replicas(out);
         }
@@ -296,10 +296,10 @@ impl Chord {
     pub(crate) fn try_become_ready(&mut self, out: &mut Outbox<Self>) {
         let confirmed = |peer: &Peer| self.synced.contains(&peer.id);
         let Some(own) = self.own_interval() else { return };
-        let whole = self.successors.is_empty() && self.predecessor.is_none();
+        let is_alone = self.successors.is_empty() && self.predecessor.is_none();
         let accepted = self.accepted_by.is_some_and(|by| by == self.successor().id);
-        let all = whole || (accepted && self.successors.iter().all(confirmed));
-        if self.ready.is_none() && self.is_member() && all {
+        let can_serve = is_alone || (accepted && self.successors.iter().all(confirmed));
+        if self.ready.is_none() && self.is_member() && can_serve {
             self.ready = Some(own);
             Self::emit(Event::Ready(own), out);
         }
@@ -312,10 +312,10 @@ impl Chord {
         successors: Vec<Peer>,
         out: &mut Outbox<Self>,
     ) {
-        let was_before = self.predecessor.as_ref() == Some(from);
+        let was_predecessor = self.predecessor.as_ref() == Some(from);
         self.mark_as_left(from, &successors, out);
         let me = self.config.me.id;
-        if was_before && self.predecessor.is_none() {
+        if was_predecessor && self.predecessor.is_none() {
             let next = predecessor.filter(|peer| {
                 peer.id != me && peer.id != from.id && !self.detector.is_gone(peer.id)
             });

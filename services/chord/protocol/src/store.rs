@@ -136,7 +136,7 @@ impl Store {
         let state = match content {
             Content::Value(value) => State::Value(value),
             Content::Tombstone(age) => match tombstone_ttl.checked_sub(age) {
-                Some(left) if !left.is_zero() => State::Tombstone(now + left),
+                Some(remaining) if !remaining.is_zero() => State::Tombstone(now + remaining),
                 Some(_) | None => return false,
             },
         };
@@ -174,7 +174,7 @@ impl Store {
         }
     }
 
-    /// The item of a key for another node.
+    /// The item of a key, in the form that is sent to other nodes.
     pub(crate) fn item(
         &self,
         item_key: &(Id, Key),
@@ -195,15 +195,15 @@ impl Store {
     /// `next` is `None` on the last page.
     pub(crate) fn list(&self, after: (Id, Key), last: Id, prefix: &[u8], limit: usize) -> Listing {
         let mut listing = Listing::default();
-        let (mut bytes, mut seen) = (0, 0);
+        let (mut bytes, mut scanned) = (0, 0);
         let rest = self.items.range((Bound::Excluded(after), Bound::Unbounded));
         for (item_key @ (_, key), stored) in rest.take_while(|((id, _), _)| *id <= last) {
             if matches!(stored.state, State::Value(_)) && key.starts_with(prefix) {
                 bytes += key.len();
                 listing.keys.push(item_key.clone());
             }
-            seen += 1;
-            if limit <= listing.keys.len() || PAGE_BYTES <= bytes || seen == SCAN_LIMIT {
+            scanned += 1;
+            if limit <= listing.keys.len() || PAGE_BYTES <= bytes || scanned == SCAN_LIMIT {
                 listing.next = Some(item_key.clone());
                 break;
             }
@@ -251,12 +251,12 @@ impl Store {
                 if first <= begin && end <= last {
                     sums.push((*bucket, *sum));
                 } else {
-                    let mut some = Summary::default();
+                    let mut partial = Summary::default();
                     for ((id, key), stored) in self.between(begin.max(first), end.min(last)) {
-                        some.add(stored.sum(*id, key));
+                        partial.add(stored.sum(*id, key));
                     }
-                    if some.fingerprint.count > 0 {
-                        sums.push((*bucket, some));
+                    if partial.fingerprint.count > 0 {
+                        sums.push((*bucket, partial));
                     }
                 }
             }
@@ -268,11 +268,11 @@ impl Store {
     pub(crate) fn cover(&self, interval: Interval, buckets: &BTreeSet<u32>) -> Vec<(Id, Id)> {
         let mut ranges = Vec::<(Id, Id)>::new();
         for (first, last) in interval.ranges(self.id_space) {
-            let mut fresh = true;
+            let mut is_first_bucket = true;
             for bucket in buckets.range(self.bucket(first)..=self.bucket(last)) {
                 let (begin, end) = self.bucket_range(*bucket);
                 let (begin, end) = (begin.max(first), end.min(last));
-                match ranges.last_mut().filter(|_| !fresh) {
+                match ranges.last_mut().filter(|_| !is_first_bucket) {
                     Some(range)
                         if self.between(range.0, end).take(PAGE_KEYS + 1).count() <= PAGE_KEYS =>
                     {
@@ -280,7 +280,7 @@ impl Store {
                     }
                     Some(_) | None => ranges.push((begin, end)),
                 }
-                fresh = false;
+                is_first_bucket = false;
             }
         }
         ranges
@@ -331,9 +331,9 @@ impl Store {
         Page { first, last, after, up_to, versions, offer }
     }
 
-    /// Compares a peer's page with this store. Returns the keys that are missing or older here, the
-    /// items that are missing or older there (none if the page is an offer), and whether there are
-    /// more of those.
+    /// Compares a peer's page with this store. Returns the keys that are missing or older in this
+    /// store, the items that are missing or older at the peer (none if the page is an offer), and
+    /// whether there are more of those.
     pub(crate) fn reconcile(
         &self,
         page: &Page,
@@ -362,27 +362,27 @@ impl Store {
             if theirs.get(item_key).is_some_and(|version| stored.version <= *version) {
                 continue;
             }
-            if !newer_items.take(self.item(item_key, now, tombstone_ttl)) {
+            if !newer_items.try_push(self.item(item_key, now, tombstone_ttl)) {
                 return (missing_keys, newer_items.items, true);
             }
         }
         (missing_keys, newer_items.items, false)
     }
 
-    /// The items of these keys that fit into one message, and whether those are all.
+    /// The items of these keys that fit into one message, and whether all of them did.
     pub(crate) fn items(
         &self,
         item_keys: &[(Id, Key)],
         now: Duration,
         tombstone_ttl: Duration,
     ) -> (Vec<Item>, bool) {
-        let mut some = Items::default();
+        let mut batch = Items::default();
         for item_key in item_keys {
-            if !some.take(self.item(item_key, now, tombstone_ttl)) {
-                return (some.items, false);
+            if !batch.try_push(self.item(item_key, now, tombstone_ttl)) {
+                return (batch.items, false);
             }
         }
-        (some.items, true)
+        (batch.items, true)
     }
 
     /// The first item outside all of these intervals.
@@ -408,7 +408,7 @@ struct Items {
 }
 
 impl Items {
-    fn take(&mut self, item: Option<Item>) -> bool {
+    fn try_push(&mut self, item: Option<Item>) -> bool {
         let Some(item) = item else { return true };
         let value = match &item.content {
             Content::Value(value) => value.len(),

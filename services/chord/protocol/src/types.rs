@@ -157,7 +157,7 @@ pub enum Action {
     /// Lists keys from after the operation's key. The order is by id, then key, so an empty key is
     /// before all others with its id.
     List {
-        /// Only keys that begin with this.
+        /// Only keys with this prefix.
         prefix: Key,
         /// The maximum number of keys.
         limit: usize,
@@ -253,7 +253,7 @@ pub struct Hop {
     pub responded: bool,
 }
 
-/// The short form of scripts, such as `n2 Finger(3) 2ms`.
+/// The short form for golden scripts, such as `n2 Finger(3) 2ms`.
 impl Debug for Hop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} {:?}", self.peer, self.reason)?;

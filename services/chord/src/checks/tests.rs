@@ -40,35 +40,35 @@ fn ring(ids: &[u64], bits: u32) -> Vec<ObservedNode> {
 
 fn view(ring: &mut [ObservedNode], id: u64) -> &mut Value {
     let key = format!("chord/{id}");
-    let actor = ring.iter_mut().find(|actor| actor.key == key).expect("it is there");
-    actor.view.as_mut().expect("it has one")
+    let node = ring.iter_mut().find(|node| node.key == key).expect("the node exists");
+    node.view.as_mut().expect("the node has a view")
 }
 
-/// Every node shows a new view, 150 ms apart.
-fn publish_views(stage: &mut CheckHarness, ring: &mut [ObservedNode]) {
-    for actor in ring {
-        if let Some(view) = &mut actor.view {
-            view["totals"]["completed"] = stage.at.into();
+/// Every node publishes a new view, 150 ms apart.
+fn publish_views(harness: &mut CheckHarness, ring: &mut [ObservedNode]) {
+    for node in ring {
+        if let Some(view) = &mut node.view {
+            view["totals"]["completed"] = harness.at.into();
         }
-        stage.observe(actor);
-        stage.advance(150);
+        harness.observe(node);
+        harness.advance(150);
     }
 }
 
-fn wait_until_stable(stage: &mut CheckHarness, ring: &mut [ObservedNode]) {
-    publish_views(stage, ring);
-    stage.advance(40_000);
-    publish_views(stage, ring);
-    stage.advance(40_000);
-    publish_views(stage, ring);
-    stage.advance(2_000);
+fn wait_until_stable(harness: &mut CheckHarness, ring: &mut [ObservedNode]) {
+    publish_views(harness, ring);
+    harness.advance(40_000);
+    publish_views(harness, ring);
+    harness.advance(40_000);
+    publish_views(harness, ring);
+    harness.advance(2_000);
 }
 
 /// A ring that is stable.
 fn stable_ring(ids: &[u64], bits: u32) -> (CheckHarness, Vec<ObservedNode>) {
-    let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(ids, bits));
-    wait_until_stable(&mut stage, &mut ring);
-    (stage, ring)
+    let (mut harness, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(ids, bits));
+    wait_until_stable(&mut harness, &mut ring);
+    (harness, ring)
 }
 
 #[test]
@@ -76,9 +76,9 @@ fn stable_ring_of_any_size_passes() {
     let longest = [0, 1, (1 << 53) + 1, u64::MAX - 1, u64::MAX];
     let short = (1..=IDS.len()).map(|count| (&IDS[..count], 5));
     for (ids, bits) in short.chain([(&longest[..], 64)]) {
-        let (mut stage, _) = stable_ring(ids, bits);
+        let (mut harness, _) = stable_ring(ids, bits);
         for id in ["one-ring", "one-owner", "member-count", "own-interval"] {
-            stage.assert_passed(&format!("chord/{id}"));
+            harness.assert_passed(&format!("chord/{id}"));
         }
     }
 }
@@ -91,10 +91,10 @@ fn disagreement_in_a_stable_ring_is_a_violation() {
         (2, "ready", json!(null), "one-owner", "2 does not serve its keys"),
         (16, "member_count", json!(5), "member-count", "16 counted 5 members of 6"),
     ] {
-        let (mut stage, mut ring) = stable_ring(&IDS, 5);
+        let (mut harness, mut ring) = stable_ring(&IDS, 5);
         view(&mut ring, id)[field] = value;
-        wait_until_stable(&mut stage, &mut ring);
-        stage.assert_failed(&format!("chord/{guarantee}"), &[evidence]);
+        wait_until_stable(&mut harness, &mut ring);
+        harness.assert_failed(&format!("chord/{guarantee}"), &[evidence]);
     }
 }
 
@@ -104,107 +104,108 @@ fn wrong_interval_is_reported_at_once() {
         ("ready", json!({"after": 2, "to": 24}), "24 is responsible for (2, 24], not (16, 24]"),
         ("phase", json!("leaving"), "24 serves keys, but is not a member"),
     ] {
-        let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
+        let (mut harness, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
         view(&mut ring, 24)[field] = value;
-        publish_views(&mut stage, &mut ring);
-        stage.assert_failed("chord/own-interval", &[evidence]);
+        publish_views(&mut harness, &mut ring);
+        harness.assert_failed("chord/own-interval", &[evidence]);
     }
 }
 
 #[test]
 fn changing_ring_is_not_checked() {
-    let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
+    let (mut harness, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
     view(&mut ring, 24)["successors"] = peers(&[26]);
-    publish_views(&mut stage, &mut ring);
-    stage.advance(50_000);
-    publish_views(&mut stage, &mut ring);
-    stage.assert_inconclusive("chord/one-ring");
+    publish_views(&mut harness, &mut ring);
+    harness.advance(50_000);
+    publish_views(&mut harness, &mut ring);
+    harness.assert_inconclusive("chord/one-ring");
     // A change of the wall clock does not count.
-    stage.at += 3_600_000;
-    stage.checker.tick(stage.at);
-    stage.assert_inconclusive("chord/one-ring");
+    harness.at += 3_600_000;
+    harness.checker.tick(harness.at);
+    harness.assert_inconclusive("chord/one-ring");
 }
 
 #[test]
 fn node_may_be_not_ready_while_keys_arrive() {
-    let (mut stage, mut ring) = stable_ring(&IDS, 5);
+    let (mut harness, mut ring) = stable_ring(&IDS, 5);
     view(&mut ring, 25)["ready"] = json!(null);
     for replica_keys in 0..20 {
         view(&mut ring, 26)["replica_keys"] = replica_keys.into();
-        publish_views(&mut stage, &mut ring);
-        stage.advance(8_000);
+        publish_views(&mut harness, &mut ring);
+        harness.advance(8_000);
     }
-    stage.assert_none_failed();
-    wait_until_stable(&mut stage, &mut ring);
-    stage.assert_failed("chord/one-owner", &["25 does not serve its keys"]);
+    harness.assert_none_failed();
+    wait_until_stable(&mut harness, &mut ring);
+    harness.assert_failed("chord/one-owner", &["25 does not serve its keys"]);
 }
 
 #[test]
-fn suspended_member_is_no_violation() {
-    let (mut stage, mut ring) = stable_ring(&IDS, 5);
+fn suspended_member_is_not_reported() {
+    let (mut harness, mut ring) = stable_ring(&IDS, 5);
     // Node 25 is suspended, and the others have restarted without it.
-    for actor in ring.iter_mut().filter(|actor| actor.key != "chord/25") {
-        actor.started = Some(stage.at);
+    for node in ring.iter_mut().filter(|node| node.key != "chord/25") {
+        node.started = Some(harness.at);
     }
     view(&mut ring, 24)["successors"] = peers(&[26, 31]);
     view(&mut ring, 26)["predecessor"] = peer(24);
     view(&mut ring, 26)["ready"]["after"] = 24.into();
     let stopped = ring.remove(3);
     for _ in 0..3 {
-        wait_until_stable(&mut stage, &mut ring);
-        stage.observe(&stopped);
+        wait_until_stable(&mut harness, &mut ring);
+        harness.observe(&stopped);
     }
-    stage.assert_none_failed();
+    harness.assert_none_failed();
 }
 
 #[test]
-fn crash_and_repair_are_no_violation() {
-    let (mut stage, mut ring) = stable_ring(&IDS, 5);
+fn crash_and_repair_are_not_reported() {
+    let (mut harness, mut ring) = stable_ring(&IDS, 5);
     let mut dead = ring.remove(3);
     dead.reachable = false;
-    stage.observe(&dead);
+    harness.observe(&dead);
     // While other nodes still name it, the ring is not checked.
-    wait_until_stable(&mut stage, &mut ring);
-    let checked = stage.guarantee("chord/one-ring").checked;
+    wait_until_stable(&mut harness, &mut ring);
+    let checked = harness.guarantee("chord/one-ring").checked;
     let mut repaired = super::tests::ring(&[2, 16, 24, 26, 31], 5);
     view(&mut repaired, 24)["suspected"] = peers(&[25]);
-    wait_until_stable(&mut stage, &mut repaired);
-    assert!(checked < stage.guarantee("chord/one-ring").checked, "no check after the repair");
-    stage.assert_none_failed();
+    wait_until_stable(&mut harness, &mut repaired);
+    assert!(checked < harness.guarantee("chord/one-ring").checked, "no check after the repair");
+    harness.assert_none_failed();
 }
 
 #[test]
 fn ring_is_not_checked_while_a_node_joins_or_leaves() {
     for phase in ["joining", "leaving"] {
-        let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS[..5], 5));
+        let (mut harness, mut ring) =
+            (CheckHarness::new(ChordChecks::default()), ring(&IDS[..5], 5));
         view(&mut ring, 26)["ready"] = json!(null);
         let mut new = super::tests::ring(&IDS, 5).remove(5);
-        let value = new.view.as_mut().expect("it has one");
+        let value = new.view.as_mut().expect("the node has a view");
         (value["phase"], value["ready"]) = (phase.into(), json!(null));
         ring.push(new);
-        wait_until_stable(&mut stage, &mut ring);
-        stage.assert_inconclusive("chord/one-owner");
+        wait_until_stable(&mut harness, &mut ring);
+        harness.assert_inconclusive("chord/one-owner");
         ring.pop();
-        stage.checker.forget(stage.at, "chord/31");
-        wait_until_stable(&mut stage, &mut ring);
-        stage.assert_failed("chord/one-owner", &["26 does not serve its keys"]);
+        harness.checker.forget(harness.at, "chord/31");
+        wait_until_stable(&mut harness, &mut ring);
+        harness.assert_failed("chord/one-owner", &["26 does not serve its keys"]);
     }
 }
 
 #[test]
-fn partitioned_rings_are_no_violation() {
-    let (mut stage, _) = stable_ring(&IDS, 5);
+fn partitioned_rings_are_not_reported() {
+    let (mut harness, _) = stable_ring(&IDS, 5);
     let (mut left, mut right) = (ring(&[2, 16, 24], 5), ring(&[25, 26, 31], 5));
     view(&mut left, 24)["suspected"] = peers(&[25]);
     left.append(&mut right);
     for _ in 0..5 {
-        wait_until_stable(&mut stage, &mut left);
+        wait_until_stable(&mut harness, &mut left);
     }
-    stage.assert_none_failed();
+    harness.assert_none_failed();
     // If no node is suspected, there must be one ring.
     view(&mut left, 24)["suspected"] = json!([]);
-    wait_until_stable(&mut stage, &mut left);
-    stage.assert_failed("chord/one-ring", &["one ring is 25 → 26 → 31"]);
+    wait_until_stable(&mut harness, &mut left);
+    harness.assert_failed("chord/one-ring", &["one ring is 25 → 26 → 31"]);
 }
 
 #[test]
@@ -212,9 +213,9 @@ fn ring_with_a_fault_or_an_unobserved_node_is_not_checked() {
     let changes: [fn(&mut Vec<ObservedNode>); 2] =
         [|ring| ring[0].faulty = true, |ring| drop(ring.remove(1))];
     for change in changes {
-        let (mut stage, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
+        let (mut harness, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
         change(&mut ring);
-        wait_until_stable(&mut stage, &mut ring);
-        stage.assert_inconclusive("chord/one-ring");
+        wait_until_stable(&mut harness, &mut ring);
+        harness.assert_inconclusive("chord/one-ring");
     }
 }

@@ -76,8 +76,7 @@ impl View {
 
     pub(super) fn member(&self) -> Member<'_> {
         let Topology { node, predecessor, successors, ready, .. } = &self.topology;
-        // A view does not contain r, so the list is compared as far as it goes, and at least one
-        // successor.
+        // A view does not contain r, so r is taken to be the length of the list, and at least 1.
         let replicas = successors.len().max(1);
         let (predecessor, ready) = (predecessor.as_ref(), ready.is_some());
         Member { node, predecessor, successors, replicas, ready }

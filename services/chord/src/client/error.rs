@@ -39,7 +39,7 @@ impl Error {
     }
 
     /// The error of an attempt at this address.
-    pub(super) fn of(status: &Status, address: &str, is_read: bool) -> Self {
+    pub(super) fn from_status(status: &Status, address: &str, is_read: bool) -> Self {
         let reason = format!("{address}: {}", reason(status));
         match transport_error(status) {
             Some(TransportError::NotSent) => return Self::Unavailable(reason),

@@ -36,8 +36,8 @@ impl NodeClient {
     /// The address is not a host and a port.
     pub fn new(connector: Connector, address: &str, deadline: Duration) -> Result<Self, Error> {
         if !is_address(address) {
-            let example = "not a host and port, such as 127.0.0.1:50081";
-            return Err(Error::Invalid(format!("{address}: {example}")));
+            let reason = "not a host and port, such as 127.0.0.1:50081";
+            return Err(Error::Invalid(format!("{address}: {reason}")));
         }
         Ok(Self { connector, address: address.into(), deadline, channel: Arc::default() })
     }
@@ -58,7 +58,7 @@ impl NodeClient {
     ///
     /// # Errors
     ///
-    /// The error shows whether the node may be leaving.
+    /// The error says whether the request may have taken effect.
     pub async fn quit(&self) -> Result<Option<Peer>, Error> {
         Ok(self.send(pb::QuitRequest {}).await?.successor.map(peer))
     }
@@ -100,10 +100,10 @@ impl NodeClient {
                 return Err(Error::Unavailable(reason));
             }
         };
-        let left = deadline.saturating_duration_since(Instant::now());
-        match timeout_at(deadline, Q::send(request(message, left), channel)).await {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        match timeout_at(deadline, Q::send(request(message, remaining), channel)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(Error::of(&status, &self.address, Q::IS_READ)),
+            Ok(Err(status)) => Err(Error::from_status(&status, &self.address, Q::IS_READ)),
             Err(_) => {
                 let reason = format!("{}: no response in time", self.address);
                 Err(Error::no_response(reason, Q::IS_READ))

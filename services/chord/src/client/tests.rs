@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 
 use super::*;
 
-/// Longer than anything here takes, even on a busy machine.
+/// Longer than any of these tests takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request whose next attempts fail in these ways, the last one first. `None` gets no response.
@@ -41,16 +41,16 @@ fn client(deadline: Duration) -> Client {
     client
 }
 
-/// Sends a request whose first two attempts fail. Returns the result, and how many of these
-/// failures did not happen.
+/// Sends a request whose first two attempts fail. Returns the result, and the number of scripted
+/// failures that no attempt consumed.
 async fn fail<const IS_READ: bool>(
     deadline: Duration,
     failure: Option<Status>,
 ) -> (Result<(), Error>, usize) {
     let request = Scripted::<IS_READ>(Arc::new(Mutex::new(vec![failure; 2])));
     let result = client(deadline).call(request.clone(), Some).await;
-    let left = request.0.lock().expect("the mutex is not poisoned").len();
-    (result, left)
+    let unused = request.0.lock().expect("the mutex is not poisoned").len();
+    (result, unused)
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ fn invalid_addresses_are_rejected() {
 }
 
 #[test]
-fn malformed_state_is_no_state() {
+fn malformed_state_is_rejected() {
     let node = || Some(pb::Peer { id: 1, address: "a:1".into() });
     for (node, bits, is_valid) in [(node(), 5, true), (node(), 65, false), (None, 5, false)] {
         let state = pb::GetStateResponse { node, bits, ..pb::GetStateResponse::default() };

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
   ensemble chord check --within 30
   ensemble chord check --strict")]
 pub(super) struct Arguments {
-    /// Repeat the check for this long until all checks pass
+    /// Retry until all checks pass, for at most this long
     #[arg(long, value_name = "SECONDS", default_value_t = 0.0, hide_default_value = true)]
     within: f64,
     /// Also check what holds only for a stable ring
@@ -36,13 +36,13 @@ impl Arguments {
         if !(0.0..=86_400.0).contains(&within) {
             return Err(Failure::new(format!("--within {within}: use 0 to 86,400")).code(2));
         }
-        let end = Instant::now() + Duration::from_secs_f64(within);
+        let deadline = Instant::now() + Duration::from_secs_f64(within);
         loop {
             let guarantees =
                 RingSnapshot::take(context).await.map(|snapshot| self.guarantees(&snapshot));
             let all_passed =
                 guarantees.iter().flatten().all(|guarantee| guarantee.passed == Some(true));
-            if (guarantees.is_ok() && all_passed) || end <= Instant::now() + POLL_INTERVAL {
+            if (guarantees.is_ok() && all_passed) || deadline <= Instant::now() + POLL_INTERVAL {
                 return command::report(context.session, &guarantees?).await;
             }
             sleep(POLL_INTERVAL).await;
@@ -60,9 +60,9 @@ impl Arguments {
             verdict.guarantee()
         };
         let mut one_ring = invariants.one_ring();
-        let kinds: BTreeSet<_> = states.iter().map(|it| (&it.ring, it.bits)).collect();
-        if kinds.len() > 1 {
-            one_ring.push(format!("the nodes belong to different rings (name, m): {kinds:?}"));
+        let rings: BTreeSet<_> = states.iter().map(|it| (&it.ring, it.bits)).collect();
+        if rings.len() > 1 {
+            one_ring.push(format!("the nodes belong to different rings (name, m): {rings:?}"));
         }
         if invariants.is_empty() {
             one_ring.push("no node is a member".to_owned());

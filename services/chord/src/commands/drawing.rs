@@ -37,7 +37,7 @@ pub(super) fn draw(marks: &[Mark], columns: usize, middle: &[String]) -> Option<
     let largest = (columns - 1).checked_sub(2 * (longest + 2))? / 4;
     let wanted = (4 + marks.len() / 3).max(6);
     let radii = wanted.min(largest)..=largest.min(MAX_RADIUS).max(wanted.min(largest));
-    let layout = |radius| Layout::of(marks, radius, columns);
+    let layout = |radius| Layout::new(marks, radius, columns);
     // The smallest circle in which every label has room.
     let drawn = radii.clone().map(layout).find(|layout| layout.hidden == 0);
     let drawn = drawn.or_else(|| radii.map(layout).min_by_key(|layout| layout.hidden))?;
@@ -63,7 +63,7 @@ struct Layout {
 }
 
 impl Layout {
-    fn of(marks: &[Mark], radius: usize, columns: usize) -> Self {
+    fn new(marks: &[Mark], radius: usize, columns: usize) -> Self {
         let centre = columns / 2;
         let mut canvas = Canvas::new(columns, 2 * radius + 1);
         let steps = 32 * radius;
@@ -194,9 +194,9 @@ mod tests {
 
     use super::*;
 
-    fn marks(ids: &[u64], of: u64) -> Vec<Mark> {
+    fn marks(ids: &[u64], id_count: u64) -> Vec<Mark> {
         let mark = |id: &u64| Mark {
-            position: *id as f64 / of as f64,
+            position: *id as f64 / id_count as f64,
             label: id.to_string(),
             colour: Colour::Green,
             solid: true,
@@ -254,7 +254,7 @@ mod tests {
             text.lines().last().is_some_and(|row| row.ends_with("◉····· 500 501 502")),
             "{text}"
         );
-        // More than there is room for are counted.
+        // Labels that do not fit are shown as a count.
         let close: Vec<u64> = (0..60).map(|it| 999_000 + it).collect();
         let text = drawn(&marks(&close, 1_000_000), 60);
         assert!(text.contains('+'), "{text}");

@@ -9,7 +9,7 @@ use super::{Context, explain, require};
 use crate::client::{Reply, Target};
 
 /// The maximum number of keys that a node sends at once.
-const PAGE: u32 = 512;
+const PAGE_KEYS: u32 = 512;
 
 /// Save a key; exit with 3 if it exists, unless --overwrite is given
 #[derive(Debug, clap::Args)]
@@ -89,7 +89,7 @@ pub(super) struct Locate {
   ensemble chord list users/ --limit 10
   ensemble chord list | sort")]
 pub(super) struct List {
-    /// Only keys that begin with this
+    /// Only keys with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
     /// The maximum number of keys [default: all]
@@ -185,10 +185,11 @@ impl Locate {
 impl List {
     pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
         let prefix = context.session.bytes(&self.prefix)?;
-        let mut left = self.limit.unwrap_or(u64::MAX);
+        let mut remaining = self.limit.unwrap_or(u64::MAX);
         let mut after = None;
         loop {
-            let limit = u32::try_from(left).map_or(PAGE, |left| left.min(PAGE));
+            let limit =
+                u32::try_from(remaining).map_or(PAGE_KEYS, |remaining| remaining.min(PAGE_KEYS));
             let page = context.client.list(&prefix, after, limit).await.map_err(explain("list"))?;
             for (id, key) in &page.keys {
                 let mut json = Map::new();
@@ -196,12 +197,12 @@ impl List {
                 json.insert("id".into(), id.0.into());
                 context.session.respond(escape(key), json).await;
             }
-            left = left.saturating_sub(page.keys.len() as u64);
+            remaining = remaining.saturating_sub(page.keys.len() as u64);
             after = page.next;
             if after.is_none() {
                 return Ok(());
             }
-            if left == 0 {
+            if remaining == 0 {
                 context.session.progress("there may be more keys; raise --limit to see them").await;
                 return Ok(());
             }
@@ -209,7 +210,7 @@ impl List {
     }
 }
 
-/// With `--path` lookups are iterative, because only then the time of each hop is known.
+/// With `--path` lookups are iterative, because only those measure the latency of each hop.
 fn mode(path: bool) -> Option<Mode> {
     path.then_some(Mode::Iterative)
 }

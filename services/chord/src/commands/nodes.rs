@@ -112,14 +112,14 @@ impl Quit {
 
 /// Prints the same as the legacy client for the registry or node that it is connected to.
 pub(super) async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
-    // It describes one process, so further addresses would be ignored.
+    // The command describes one process, so further addresses would be ignored.
     context.session.endpoint()?;
     let Some(registry) = context.registry()? else {
         return Err(Failure::new("no registry is known").remedy("connect HOST:PORT"));
     };
     match registry.registered().await {
         Ok(nodes) => return list(&nodes, context).await,
-        // It is a node.
+        // The address belongs to a node, not to a registry.
         Err(Error::Rejected(_)) => (),
         Err(error) => return Err(explain("get_info")(error)),
     }

@@ -123,7 +123,7 @@ fn drawing(snapshot: &RingSnapshot, columns: usize) -> Option<String> {
     let mark = |node: &NodeReport| {
         let id = node.id()?;
         let colour = node.state.as_ref().map_or(Colour::Red, colour);
-        // An id near 2^64 is rounded to it, which is the top of the circle as well.
+        // An id near 2^64 rounds to position 1, which `fract` wraps to 0.
         let position = (id.0 as f64 / id_count).fract();
         Some(Mark { position, label: name(snapshot, id), colour, solid: node.state.is_ok() })
     };

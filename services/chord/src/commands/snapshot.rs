@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use super::{Context, explain};
 use crate::client::{Error, NodeState};
 
-/// How long a node may take to show its state, without `--timeout`.
+/// How long a node may take to return its state, without `--timeout`.
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of nodes that are queried at once.
 const CONCURRENCY: usize = 32;
@@ -71,11 +71,11 @@ impl RingSnapshot {
         let Crawl { mut nodes, responded, .. } = crawl;
         if responded.is_empty() {
             let error = nodes.into_iter().find_map(|it| it.state.err());
-            let none = || Failure::new("no node is known").unreachable();
-            return Err(error.map_or_else(none, explain("no node responds")));
+            let no_node = || Failure::new("no node is known").unreachable();
+            return Err(error.map_or_else(no_node, explain("no node responds")));
         }
-        // A silent address matters only if other nodes expect one there that has not responded
-        // anywhere else, such as at a published port.
+        // Keep a silent address only if other nodes name a node there, and that node has not
+        // responded at another address, such as a published port.
         nodes.retain(|it| {
             it.state.is_ok() || it.peer.as_ref().is_some_and(|peer| !responded.contains(peer))
         });
@@ -100,7 +100,7 @@ struct Crawl {
     waiting: VecDeque<(Option<Peer>, String)>,
     /// The addresses that were queried or are waiting.
     known: BTreeSet<String>,
-    /// The nodes that responded, perhaps at another address than their own.
+    /// The nodes that responded, possibly at an address other than the one that they advertise.
     responded: BTreeSet<Peer>,
     nodes: Vec<NodeReport>,
 }

@@ -25,7 +25,8 @@ impl PythonRandom {
         }
     }
 
-    /// `getrandbits`: from the least significant word; the last one contributes its upper bits.
+    /// Python's `getrandbits`: fills the least significant word first, and uses only the upper bits
+    /// of the last word.
     fn bits(&mut self, count: u32) -> u128 {
         let mut drawn = 0;
         for shift in (0..count).step_by(32) {

@@ -11,7 +11,7 @@ use crate::{id_scheme, wire};
 /// The maximum number of contacts in `CHORD_JOIN`.
 const CONTACTS_LIMIT: usize = 256;
 /// The default of m without a registry.
-const BITS: u32 = 64;
+const DEFAULT_BITS: u32 = 64;
 
 chassis::settings! {
     /// The settings of a registry.
@@ -93,7 +93,7 @@ pub(super) struct NodeConfig {
 }
 
 impl NodeConfig {
-    pub(super) fn of(settings: NodeSettings) -> anyhow::Result<Self> {
+    pub(super) fn new(settings: NodeSettings) -> anyhow::Result<Self> {
         let address = address("CHORD_ADDRESS", &settings.address)?;
         let source = source(&settings, &address)?;
         let ring = id_scheme::name(&settings.ring).context("CHORD_RING")?;
@@ -106,7 +106,7 @@ impl NodeConfig {
     }
 }
 
-fn source(settings: &NodeSettings, own: &Arc<str>) -> anyhow::Result<Source> {
+fn source(settings: &NodeSettings, own_address: &Arc<str>) -> anyhow::Result<Source> {
     if let Some(registry) = &settings.registry {
         ensure!(
             settings.join.is_none(),
@@ -119,12 +119,12 @@ fn source(settings: &NodeSettings, own: &Arc<str>) -> anyhow::Result<Source> {
         );
         let registry = address("CHORD_REGISTRY", registry)?;
         ensure!(
-            registry != *own,
-            "CHORD_ADDRESS={own}: this is the address of the registry; use another"
+            registry != *own_address,
+            "CHORD_ADDRESS={own_address}: this is the address of the registry; use another"
         );
         return Ok(Source::Registry(registry.to_string()));
     }
-    let id_space = id_space(settings.bits.unwrap_or(BITS))?;
+    let id_space = id_space(settings.bits.unwrap_or(DEFAULT_BITS))?;
     let mut contacts = Vec::new();
     let listed = settings.join.iter().flat_map(|all| all.split(',')).map(str::trim);
     for contact in listed.filter(|contact| !contact.is_empty()) {
@@ -135,8 +135,8 @@ fn source(settings: &NodeSettings, own: &Arc<str>) -> anyhow::Result<Source> {
     }
     let count = contacts.len();
     ensure!(count <= CONTACTS_LIMIT, "CHORD_JOIN: {count} nodes; use at most {CONTACTS_LIMIT}");
-    let is_contact = contacts.is_empty() || contacts.contains(own);
-    contacts.retain(|contact| contact != own);
+    let is_contact = contacts.is_empty() || contacts.contains(own_address);
+    contacts.retain(|contact| contact != own_address);
     Ok(Source::Contacts { id_space, contacts, is_contact })
 }
 
@@ -161,8 +161,8 @@ mod tests {
     use crate::{NODE, REGISTRY};
 
     fn environment(variables: &[(&str, &str)]) -> Environment {
-        let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        variables.iter().map(own).collect()
+        let to_owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        variables.iter().map(to_owned).collect()
     }
 
     fn error_of(role: &Role, variables: &[(&str, &str)]) -> String {
@@ -220,18 +220,24 @@ mod tests {
 
     #[test]
     fn only_contacts_may_start_a_ring() {
-        let of = |variables: &[(&str, &str)]| {
-            let node_config = NodeConfig::of(environment(variables).read().unwrap()).unwrap();
+        let contacts_of = |variables: &[(&str, &str)]| {
+            let node_config = NodeConfig::new(environment(variables).read().unwrap()).unwrap();
             let Source::Contacts { contacts, is_contact, .. } = node_config.source else {
                 panic!()
             };
             (contacts.iter().map(|it| it.to_string()).collect::<Vec<_>>(), is_contact)
         };
-        let own = ("CHORD_ADDRESS", "a:1");
+        let own_address = ("CHORD_ADDRESS", "a:1");
         let others = |all: &[&str]| all.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
-        assert_eq!(of(&[own]), (others(&[]), true));
-        assert_eq!(of(&[own, ("CHORD_JOIN", "a:1")]), (others(&[]), true));
-        assert_eq!(of(&[own, ("CHORD_JOIN", "b:1, a:1,,b:1")]), (others(&["b:1"]), true));
-        assert_eq!(of(&[own, ("CHORD_JOIN", "b:1,c:1")]), (others(&["b:1", "c:1"]), false));
+        assert_eq!(contacts_of(&[own_address]), (others(&[]), true));
+        assert_eq!(contacts_of(&[own_address, ("CHORD_JOIN", "a:1")]), (others(&[]), true));
+        assert_eq!(
+            contacts_of(&[own_address, ("CHORD_JOIN", "b:1, a:1,,b:1")]),
+            (others(&["b:1"]), true)
+        );
+        assert_eq!(
+            contacts_of(&[own_address, ("CHORD_JOIN", "b:1,c:1")]),
+            (others(&["b:1", "c:1"]), false)
+        );
     }
 }

@@ -1,5 +1,5 @@
 //! `ChordServices`: the calls of the legacy client of the course document (see `docs/origin.md`),
-//! translated to our services.
+//! translated to the native services.
 
 use proto::compat;
 use proto::compat::chord_services_server::{ChordServices, ChordServicesServer};
@@ -37,7 +37,7 @@ fn responsible(path: Option<pb::Path>) -> pb::Peer {
     path.and_then(|path| path.owner).unwrap_or_default()
 }
 
-fn narrow(id: u64) -> Result<i32, Status> {
+fn compat_id(id: u64) -> Result<i32, Status> {
     let reason = || format!("id {id} does not fit into the compat protocol; use m below 32");
     i32::try_from(id).map_err(|_| Status::out_of_range(reason()))
 }
@@ -69,7 +69,7 @@ impl ChordServices for Process {
     ) -> Result<Response<compat::ChordFingers>, Status> {
         let request = request.map(|_| pb::GetFingerTableRequest {});
         let table = self.node()?.get_finger_table(request).await?.into_inner();
-        let id = narrow(table.node.unwrap_or_default().id)?;
+        let id = compat_id(table.node.unwrap_or_default().id)?;
         Ok(Response::new(compat::ChordFingers { id, finger_table: pairs(&table.fingers) }))
     }
 
@@ -114,6 +114,6 @@ impl ChordServices for Process {
             true => format!("True, {key} is saved in node {id}"),
             false => format!("False, {key} does not exist in node {id}"),
         };
-        Ok(Response::new(compat::ChordLookup { state, id: narrow(id)?, addr: address, message }))
+        Ok(Response::new(compat::ChordLookup { state, id: compat_id(id)?, addr: address, message }))
     }
 }

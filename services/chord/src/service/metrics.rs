@@ -55,7 +55,7 @@ pub(crate) const COUNTERS: [Metric<View>; 7] = [
         view.totals.suspicions
     }),
     ("ensemble.chord.repaired", "Items sent to repair replicas.", |view| view.totals.repaired),
-    ("ensemble.chord.ignored", "Malformed messages.", |view| view.totals.ignored),
+    ("ensemble.chord.ignored", "Malformed or late messages.", |view| view.totals.ignored),
 ];
 
 impl Metrics {

@@ -22,7 +22,7 @@ use crate::wire;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
 /// How long before the caller's deadline the response is sent, so that it arrives in time; at most
-/// a tenth of the time.
+/// a tenth of the remaining time.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 /// Additional time for the protocol to report a timeout before the request fails here.
 const PROTOCOL_MARGIN: Duration = Duration::from_millis(500);
@@ -41,8 +41,8 @@ impl Service {
             pb::Mode::Iterative => Mode::Iterative,
             pb::Mode::Recursive => Mode::Recursive,
         };
-        let left = time_left(metadata).unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_LIMIT);
-        let timeout = left - RESPONSE_MARGIN.min(left / 10);
+        let remaining = time_left(metadata).unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_LIMIT);
+        let timeout = remaining - RESPONSE_MARGIN.min(remaining / 10);
         let operation = Operation { id, key, action, trace: Span::current().trace() };
         let request = |request_id| Request::Execute(request_id, operation, mode, timeout);
         let response =

@@ -26,12 +26,12 @@ use crate::{id_scheme, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-/// Time between two renewals when the lease never expires.
+/// The lease that the node assumes, to schedule its renewals, if the registry names none.
 const LONG_LEASE: Duration = Duration::from_secs(15);
 /// Minimum time between two requests about unknown nodes.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
 const KNOWN_LIMIT: usize = 65_536;
-/// The longest response: as many nodes with the longest addresses.
+/// The longest response: `KNOWN_LIMIT` nodes with the longest addresses.
 const MESSAGE_LIMIT: usize = 32 << 20;
 
 #[derive(Clone, Debug)]
@@ -147,16 +147,17 @@ impl Registration {
     }
 
     /// Renews the lease, and passes the other nodes to the protocol as contacts. Returns when a
-    /// newcomer must give its id back. A member continues without a registry that rejects it.
+    /// newcomer must give its id back. An established member keeps running even if the registry
+    /// rejects it.
     pub(super) async fn renew(&self, node: &LocalNode, inbox: &Inbox<Chord>) -> RegistryRejection {
         let (mut backoff, mut retry_delay) = (BACKOFF, None);
         // A restarted registry does not know all members during its first lease, and may assign one
         // of their ids. The newcomer learns that with its next renewal.
-        let member_from = Instant::now() + *locked(&self.lease) * 4 / 3 + REQUEST_TIMEOUT;
+        let newcomer_until = Instant::now() + *locked(&self.lease) * 4 / 3 + REQUEST_TIMEOUT;
         loop {
             let period = *locked(&self.lease) / 3;
             tokio::time::sleep(retry_delay.unwrap_or(period)).await;
-            match self.renew_once(node, Instant::now() < member_from).await {
+            match self.renew_once(node, Instant::now() < newcomer_until).await {
                 Ok(others) => {
                     backoff.reset();
                     if retry_delay.take().is_some() {
@@ -192,9 +193,9 @@ impl Registration {
             Failure::Rejected(_) | Failure::Unreachable(_) => failure,
         })?;
         if (id, id_space) != (node.me.id, node.ring.id_space) {
-            let (bits, own) = (id_space.bits(), node.ring.id_space.bits());
+            let (bits, own_bits) = (id_space.bits(), node.ring.id_space.bits());
             return Err(Failure::Unreachable(anyhow::anyhow!(
-                "it has m = {bits} and assigns id {id}, but this is node {} with m = {own}",
+                "it has m = {bits} and assigns id {id}, but this is node {} with m = {own_bits}",
                 node.me.id
             )));
         }
@@ -280,7 +281,7 @@ impl Registration {
         }
         let mut last_query = self.last_query.lock().await;
         match *last_query {
-            // Another caller has queried the registry since.
+            // Another caller has queried the registry while this one waited for the lock.
             Some(Query { at, succeeded }) if arrived < at => return !succeeded || is_known(),
             Some(Query { at, .. }) => tokio::time::sleep_until(at + QUERY_INTERVAL).await,
             None => (),

@@ -36,12 +36,12 @@ impl Registry {
     pub(crate) fn new(id_space: IdSpace, lease: Duration, events: Events, meter: &Meter) -> Self {
         let table = Mutex::new(NodeTable::new(id_space, lease));
         let shared = Arc::new(Shared { id_space, lease, started: Instant::now(), events, table });
-        let seen = shared.clone();
+        let observed = shared.clone();
         meter
             .u64_observable_gauge("ensemble.chord.registry.nodes")
             .with_description("Registered nodes.")
             .with_callback(move |observer| {
-                observer.observe(locked(&seen.table).len() as u64, &[]);
+                observer.observe(locked(&observed.table).len() as u64, &[]);
             })
             .build();
         Self(shared)
@@ -51,7 +51,7 @@ impl Registry {
         RegistryServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT)
     }
 
-    /// Removes nodes with expired leases. Runs until the process ends.
+    /// Removes nodes with expired leases. Runs until the process exits.
     pub(crate) async fn remove_expired(self) -> anyhow::Result<Infallible> {
         let mut interval = tokio::time::interval(EXPIRY_INTERVAL);
         loop {
@@ -111,7 +111,7 @@ impl RegistryService for Registry {
         let id = request.id.map(|id| wire::id("id", id, self.0.id_space)).transpose()?;
         self.expire();
         let incarnation = request.incarnation;
-        let (registered, new) = {
+        let (registered, is_new) = {
             let mut table = locked(&self.0.table);
             let before = table.len();
             let registered = table.register(&address, id, incarnation, self.now());
@@ -120,7 +120,7 @@ impl RegistryService for Registry {
         let bits = self.0.id_space.bits();
         let response = match registered {
             Ok(id) => {
-                if new {
+                if is_new {
                     self.0.events.publish(&format!("node {id} registered at {address}"));
                 }
                 let lease_ms = if incarnation == 0 { 0 } else { self.0.lease.as_millis() as u64 };

@@ -12,9 +12,9 @@ use protocol::RequestId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SpanKey {
-    /// A request from this node.
+    /// A request, by its sender and request id.
     Request(Id, RequestId),
-    /// A forwarded lookup that this node began.
+    /// A forwarded lookup, by its origin and request id.
     Route(Id, RequestId),
 }
 

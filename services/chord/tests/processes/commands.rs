@@ -7,7 +7,7 @@ use crate::ring::TestRing;
 
 #[tokio::test]
 async fn values_are_limited_and_keys_are_listed_by_their_ids() {
-    let ring = TestRing::of(5, 2).await;
+    let ring = TestRing::stable(5, 2).await;
     let shell = ring.shell();
     shell.succeed("save Kazan --file Cargo.toml").await;
     let found = &shell.succeed("find Kazan").await.json[0];
@@ -26,7 +26,7 @@ async fn values_are_limited_and_keys_are_listed_by_their_ids() {
 
 #[tokio::test]
 async fn lookups_show_the_responsible_node_and_their_path() {
-    let ring = TestRing::of(5, 2).await;
+    let ring = TestRing::stable(5, 2).await;
     let shell = Shell::new(&chord::COMMANDS, &[ring.addresses[&1].clone()]);
     let other = &ring.addresses[&2];
     let located = format!("Node 26 at {other} is responsible for 25");
@@ -49,7 +49,7 @@ async fn lookups_show_the_responsible_node_and_their_path() {
 
 #[tokio::test]
 async fn nodes_are_shown_selected_and_stopped() {
-    let mut ring = TestRing::of(5, 6).await;
+    let mut ring = TestRing::stable(5, 6).await;
     let (registry, _) = ring.registry.clone().unwrap();
     let address = |number: usize| ring.addresses[&number].clone();
     let listed = |nodes: &[(u64, usize)]| {

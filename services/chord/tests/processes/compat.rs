@@ -83,7 +83,7 @@ async fn processes_accept_the_legacy_arguments() {
 
 #[tokio::test]
 async fn legacy_client_is_served() {
-    let ring = TestRing::of(5, 2).await;
+    let ring = TestRing::stable(5, 2).await;
     let connect = async |address: &str| {
         ChordServicesClient::new(Connector::new(None).connect(address, TIMEOUT).await.unwrap())
     };

@@ -11,9 +11,9 @@ use crate::ring::{LEASE_MS, NODE, TIMEOUT, TestRing, until};
 
 #[tokio::test]
 async fn full_ring_rejects_another_node() {
-    let mut ring = TestRing::of(1, 2).await;
+    let mut ring = TestRing::stable(1, 2).await;
     ring.run(3);
-    let (is_success, log) = ring.ended(3).await;
+    let (is_success, log) = ring.wait_for_exit(3).await;
     assert!(!is_success && log.contains("the ring is full: with m = 1 it has at most 2"), "{log}");
     // A legacy client gets the errors in the response.
     let (mut registry, member) = (ring.registry_client().await, ring.addresses[&1].clone());
@@ -29,7 +29,7 @@ async fn full_ring_rejects_another_node() {
 
 #[tokio::test]
 async fn only_one_process_has_an_address() {
-    let ring = TestRing::of(8, 2).await;
+    let ring = TestRing::stable(8, 2).await;
     let log = Process::start(NODE, ring.variables(1)).expect_failure(TIMEOUT).await;
     // A registration would have taken the id from the first process.
     assert!(log.contains("another process uses this port") && !log.contains("registered"), "{log}");
@@ -47,7 +47,7 @@ async fn only_one_process_has_an_address() {
 async fn false_identity_is_rejected() {
     let mut without = TestRing::without_registry(2);
     without.grow(2).await;
-    let with = TestRing::of(8, 2).await;
+    let with = TestRing::stable(8, 2).await;
     for (ring, cluster) in [(&with, "ensemble/8/registry"), (&without, "ensemble/64/sha1")] {
         let (one, two) = (ring.state(1).await.node, ring.state(2).await.node);
         let node = |node: u64, address: &str| Handshake {
@@ -77,7 +77,7 @@ async fn false_identity_is_rejected() {
 
 #[tokio::test]
 async fn new_node_at_an_old_address_is_not_confused_with_the_old_one() {
-    let mut ring = TestRing::of(16, 3).await;
+    let mut ring = TestRing::stable(16, 3).await;
     let keys = ring.fill().await;
     let before = ring.state(2).await.node;
     ring.kill(2);

@@ -16,10 +16,10 @@ const MISSING_KEYS_WARNING: &str = "may lack some keys";
 
 #[tokio::test]
 async fn leaving_node_hands_over_its_keys_and_exits() {
-    let mut ring = TestRing::of(8, 3).await;
+    let mut ring = TestRing::stable(8, 3).await;
     let keys = ring.fill().await;
-    let left = async |ring: &mut TestRing, number: usize, others: usize| {
-        let (is_success, log) = ring.ended(number).await;
+    let assert_has_left = async |ring: &mut TestRing, number: usize, others: usize| {
+        let (is_success, log) = ring.wait_for_exit(number).await;
         assert!(is_success && !log.contains(MISSING_KEYS_WARNING), "{log}");
         until(async || match ring.registered().await?.len() {
             count if count == others => Ok(()),
@@ -31,13 +31,13 @@ async fn leaving_node_hands_over_its_keys_and_exits() {
     let id = ring.state(1).await.node.id;
     let quit = ring.shell().succeed(&format!("quit {id}")).await.text;
     assert!(quit.contains(" has its keys"), "{quit}");
-    left(&mut ring, 1, 2).await;
+    assert_has_left(&mut ring, 1, 2).await;
     // A signal has the same effect.
     ring.nodes[&2].signal(Signal::TERM);
-    left(&mut ring, 2, 1).await;
+    assert_has_left(&mut ring, 2, 1).await;
     let quit = ring.shell().succeed(&format!("quit {}", ring.addresses[&3])).await.text;
     assert!(quit.ends_with(" has left; it was the last node, so its keys are lost\n"), "{quit}");
-    left(&mut ring, 3, 0).await;
+    assert_has_left(&mut ring, 3, 0).await;
 }
 
 #[tokio::test]
@@ -50,7 +50,7 @@ async fn ring_works_without_its_registry() {
         ring.wait_for_log(number, "cannot register yet; retrying").await;
     }
     ring.nodes[&4].signal(Signal::TERM);
-    assert!(ring.ended(4).await.0);
+    assert!(ring.wait_for_exit(4).await.0);
     ring.run_registry().await;
     ring.run(2);
     ring.run(3);
@@ -75,7 +75,7 @@ async fn ring_works_without_its_registry() {
 
 #[tokio::test]
 async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
-    let mut ring = TestRing::of(8, 3).await;
+    let mut ring = TestRing::stable(8, 3).await;
     let keys = ring.fill().await;
     let id = ring.state(1).await.node.id.0;
     let mut registry = ring.registry_client().await;
@@ -85,7 +85,7 @@ async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
         // Repeat until the registration falls between two renewals of the node.
         let _ = registry.deregister(pb::DeregisterRequest { id }).await;
     }
-    let (is_success, log) = ring.ended(1).await;
+    let (is_success, log) = ring.wait_for_exit(1).await;
     assert!(!is_success && log.contains("another node has this id now"), "{log}");
     assert!(log.contains("leaving the ring") && !log.contains(MISSING_KEYS_WARNING), "{log}");
     ring.assert_all_found(&keys).await;

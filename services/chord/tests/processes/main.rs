@@ -1,6 +1,6 @@
 //! Tests a registry and nodes as real processes on loopback: the ring of the course document (see
-//! `docs/origin.md`), the commands, and what only processes can show of joining, leaving and false
-//! identities.
+//! `docs/origin.md`), the commands, and those parts of joining, leaving and identity checks that
+//! need real processes.
 //!
 //! The simulations of `chord-protocol` and `ensemble test chord` show that no key is lost.
 

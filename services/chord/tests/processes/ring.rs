@@ -12,7 +12,7 @@ use testing::process::{Process, free_address};
 
 /// A timeout that is long enough for busy machines.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-/// Registrations outlast a pause of the machine. Nodes renew them after a third of this.
+/// Long enough to outlast a pause of the machine. Nodes renew after a third of the lease.
 pub(crate) const LEASE_MS: u64 = 6_000;
 pub(crate) const REGISTRY: &str = env!("CARGO_BIN_EXE_chord-registry");
 pub(crate) const NODE: &str = env!("CARGO_BIN_EXE_chord-node");
@@ -28,7 +28,7 @@ pub(crate) struct TestRing {
     pub(crate) addresses: BTreeMap<usize, String>,
     pub(crate) nodes: BTreeMap<usize, Process>,
     /// Additional variables of every process.
-    others: Variables,
+    extra_variables: Variables,
 }
 
 pub(crate) async fn until<T, F: Future<Output = Result<T, String>>>(poll: impl Fn() -> F) -> T {
@@ -50,20 +50,20 @@ impl TestRing {
             registry_process: None,
             addresses: (1..=count).map(|number| (number, free_address())).collect(),
             nodes: BTreeMap::new(),
-            others: Variables::new(),
+            extra_variables: Variables::new(),
         }
     }
 
     /// A registry without nodes.
-    pub(crate) async fn with_registry(bits: u32, others: Variables) -> Self {
+    pub(crate) async fn with_registry(bits: u32, extra_variables: Variables) -> Self {
         let registry = Some((free_address(), bits));
-        let mut ring = Self { registry, others, ..Self::without_registry(0) };
+        let mut ring = Self { registry, extra_variables, ..Self::without_registry(0) };
         ring.run_registry().await;
         ring
     }
 
     /// A stable ring with a registry.
-    pub(crate) async fn of(bits: u32, count: usize) -> Self {
+    pub(crate) async fn stable(bits: u32, count: usize) -> Self {
         let mut ring = Self::with_registry(bits, Variables::new()).await;
         ring.grow(count).await;
         ring
@@ -79,14 +79,16 @@ impl TestRing {
     }
 
     pub(crate) async fn run_registry(&mut self) {
-        let (address, bits) = self.registry.clone().expect("it has one");
-        let own = [
+        let (address, bits) = self.registry.clone().expect("the ring has a registry");
+        let variables = [
             ("CHORD_ADDRESS", address),
             ("CHORD_BITS", bits.to_string()),
             ("CHORD_LEASE_MS", LEASE_MS.to_string()),
         ];
-        self.registry_process =
-            Some(Process::start(REGISTRY, own.into_iter().chain(self.others.clone())));
+        self.registry_process = Some(Process::start(
+            REGISTRY,
+            variables.into_iter().chain(self.extra_variables.clone()),
+        ));
         until(async || self.registered().await.map(drop)).await;
     }
 
@@ -95,14 +97,14 @@ impl TestRing {
             Some((registry, _)) => ("CHORD_REGISTRY", registry.clone()),
             None => ("CHORD_JOIN", self.addresses.values().cloned().collect::<Vec<_>>().join(",")),
         };
-        let own = [
+        let variables = [
             source,
             ("CHORD_ADDRESS", self.addresses[&number].clone()),
             ("CHORD_STABILIZE_MS", "100".to_owned()),
             ("CHORD_RPC_TIMEOUT_MS", "300".to_owned()),
             ("CHORD_CREATE_AFTER_MS", "1000".to_owned()),
         ];
-        own.into_iter().chain(self.others.clone()).collect()
+        variables.into_iter().chain(self.extra_variables.clone()).collect()
     }
 
     pub(crate) fn run(&mut self, number: usize) {
@@ -110,13 +112,13 @@ impl TestRing {
         self.nodes.insert(number, Process::start(NODE, self.variables(number)));
     }
 
-    /// Stops a node without a warning.
+    /// Kills a node, without a graceful shutdown.
     pub(crate) fn kill(&mut self, number: usize) {
         self.nodes.remove(&number);
     }
 
-    /// Waits until a node has ended. Returns whether it succeeded, and its log.
-    pub(crate) async fn ended(&mut self, number: usize) -> (bool, String) {
+    /// Waits until a node has exited. Returns whether it succeeded, and its log.
+    pub(crate) async fn wait_for_exit(&mut self, number: usize) -> (bool, String) {
         let mut process = self.nodes.remove(&number).expect("it runs");
         (process.wait_for_exit(TIMEOUT).await.success(), process.log())
     }
@@ -164,7 +166,7 @@ impl TestRing {
 
     /// The ids of the registered nodes. Killed nodes count until their lease expires.
     pub(crate) async fn registered(&self) -> Result<Vec<u64>, String> {
-        let (address, _) = self.registry.as_ref().expect("it has one");
+        let (address, _) = self.registry.as_ref().expect("the ring has a registry");
         let registry = NodeClient::new(Connector::new(None), address, TIMEOUT).unwrap();
         let nodes = registry.registered().await.map_err(|error| error.to_string())?;
         Ok(nodes.into_iter().map(|node| node.id.0).collect())
@@ -172,7 +174,7 @@ impl TestRing {
 
     /// For the requests that only nodes and legacy clients send.
     pub(crate) async fn registry_client(&self) -> RegistryServiceClient<Channel> {
-        let (address, _) = self.registry.as_ref().expect("it has one");
+        let (address, _) = self.registry.as_ref().expect("the ring has a registry");
         let channel = Connector::new(None).connect(address, TIMEOUT).await.unwrap();
         RegistryServiceClient::new(channel)
     }

@@ -54,8 +54,8 @@ async fn locate_and_collect(
 #[tokio::test]
 async fn lookup_has_a_span_at_every_node() {
     let collector = Collector::start();
-    let own = vec![("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", collector.url())];
-    let mut ring = TestRing::with_registry(64, own).await;
+    let variables = vec![("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", collector.url())];
+    let mut ring = TestRing::with_registry(64, variables).await;
     ring.grow(NODES).await;
     let (id, path) = find_distant_id(&ring).await;
 
@@ -73,13 +73,13 @@ async fn lookup_has_a_span_at_every_node() {
 
     let lookup = (id, Mode::Recursive);
     let (entry_span, spans) = locate_and_collect(&ring, &collector, lookup, 8, path.len()).await;
-    let mut before = entry_span.id;
+    let mut parent = entry_span.id;
     for node in &path[1..] {
-        let [hop] = children_named(&spans, &before, "chord route")[..] else {
+        let [hop] = children_named(&spans, &parent, "chord route")[..] else {
             panic!("{spans:#?}")
         };
         assert_eq!(hop.node(), node);
-        before.clone_from(&hop.id);
+        parent.clone_from(&hop.id);
     }
 
     // Each node renews its registration three times meanwhile, without a trace.

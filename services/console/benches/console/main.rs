@@ -25,8 +25,8 @@ const START_DEADLINE: Duration = Duration::from_secs(15);
 
 /// Measure the console, and print each figure beside its goal
 ///
-/// All processes listen on loopback and end with the benchmark. It fails only when something cannot
-/// be measured, not when a goal is missed.
+/// All processes listen on loopback and exit with the benchmark. It fails only when something
+/// cannot be measured, not when a goal is missed.
 #[derive(Debug, Parser)]
 struct Cli {
     #[command(flatten)]
@@ -53,14 +53,14 @@ fn main() -> ExitCode {
     bench::run(options.measure(measure))
 }
 
-async fn observe(part: Part, count: usize, length: Duration) -> anyhow::Result<Section> {
+async fn observe(part: Part, count: usize, duration: Duration) -> anyhow::Result<Section> {
     // Each viewer is a connection.
     chassis::platform::raise_file_limit();
     let is_load = part == Part::Load;
     let addresses = free_addresses::<NODES>();
     nodes::start(&addresses, is_load)?;
     let [page, traces] = free_addresses();
-    let nodes = addresses.iter().enumerate().map(|(at, address)| format!("n{at}={address}"));
+    let nodes = addresses.iter().enumerate().map(|(i, address)| format!("n{i}={address}"));
     let mut command = Command::new(env!("CARGO_BIN_EXE_console"));
     command
         .env_clear()
@@ -78,23 +78,23 @@ async fn observe(part: Part, count: usize, length: Duration) -> anyhow::Result<S
     let before = usage::memory(console.pid())?.resident;
     let mut viewers = JoinSet::new();
     for _ in 0..count {
-        viewers.spawn(Viewer::open(page).await?.watch(length));
+        viewers.spawn(Viewer::open(page).await?.watch(duration));
     }
-    let sending = async { if is_load { spans::send(traces, length).await } else { Ok(0) } };
-    let percent = usage::cpu_percent(slice::from_ref(&console), length);
+    let sending = async { if is_load { spans::send(traces, duration).await } else { Ok(0) } };
+    let percent = usage::cpu_percent(slice::from_ref(&console), duration);
     let (spans, percent) = tokio::try_join!(sending, percent)?;
     let mut ages = Vec::new();
     while let Some(seen) = viewers.join_next().await {
         ages.extend(seen??);
     }
     let peak = usage::peak_memory(console.pid())?;
-    let each = (peak - before) * 1024.0 / count as f64;
+    let per_viewer = (peak - before) * 1024.0 / count as f64;
     let [median, p99] = quantiles_ms(&ages, [0.5, 0.99]);
     let mut section =
         Section::new(format!("{part:?}: 60 nodes, viewers: {count}, spans: {spans}"), "");
-    for (what, unit, value, [idle, load, crowd]) in [
+    for (label, unit, value, [idle, load, crowd]) in [
         ("peak memory, resident", "MiB", peak, [Some(30.0), Some(30.0), None]),
-        ("memory for each viewer", "KiB", each, [None, None, Some(64.0)]),
+        ("memory for each viewer", "KiB", per_viewer, [None, None, Some(64.0)]),
         ("CPU time", "% of a core", percent, [Some(5.0), None, None]),
         ("age of a change, p50", "ms", median, [None; 3]),
         ("age of a change, p99", "ms", p99, [Some(100.0), Some(100.0), Some(1_000.0)]),
@@ -104,7 +104,7 @@ async fn observe(part: Part, count: usize, length: Duration) -> anyhow::Result<S
             Part::Load => load,
             Part::Crowd => crowd,
         };
-        let figure = Figure::new(what, unit, value);
+        let figure = Figure::new(label, unit, value);
         section.add(match goal {
             Some(max) => figure.goal(Goal::AtMost(max)),
             None => figure,

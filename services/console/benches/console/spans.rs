@@ -14,16 +14,16 @@ use tokio::time::Instant;
 
 use super::nodes::now_us;
 
-/// The spans of one message, as in common exporters.
+/// The number of spans in one message, as in common exporters.
 const BATCH: u64 = 500;
 /// 10,000 spans per second.
 const MESSAGE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Sends spans for a while, and returns their number. All must be accepted.
-pub(super) async fn send(address: SocketAddr, length: Duration) -> anyhow::Result<u64> {
+/// Sends spans for `duration`, and returns their number. All must be accepted.
+pub(super) async fn send(address: SocketAddr, duration: Duration) -> anyhow::Result<u64> {
     let client = TraceServiceClient::connect(format!("http://{address}")).await;
     let mut client = client.with_context(|| format!("sending spans to {address}"))?;
-    let (end, mut spans) = (Instant::now() + length, 0);
+    let (end, mut spans) = (Instant::now() + duration, 0);
     let mut ticks = tokio::time::interval(MESSAGE_INTERVAL);
     while ticks.tick().await < end {
         let response = client.export(message(spans)).await?.into_inner();
@@ -33,7 +33,7 @@ pub(super) async fn send(address: SocketAddr, length: Duration) -> anyhow::Resul
     Ok(spans)
 }
 
-/// Spans with the attributes that our processes send. Each belongs to another trace.
+/// Spans with the attributes that Ensemble's processes send. Each belongs to a different trace.
 fn message(first: u64) -> ExportTraceServiceRequest {
     let attribute = |(key, value): (&str, &str)| {
         let value = Some(AnyValue { value: Some(Value::StringValue(value.to_owned())) });

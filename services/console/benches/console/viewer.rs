@@ -28,7 +28,7 @@ impl Viewer {
         Ok(Self(lines))
     }
 
-    /// The next snapshot or frame. Cancelling this loses nothing.
+    /// The next snapshot or frame. Cancel safe.
     async fn next(&mut self) -> anyhow::Result<String> {
         loop {
             let line = self.0.next_line().await?;
@@ -44,9 +44,9 @@ impl Viewer {
         Ok(timeout(DEADLINE, self.next()).await.context("no snapshot")??.matches(CHANGED).count())
     }
 
-    /// Returns the ages of all changes that arrive within this time, in microseconds.
-    pub(super) async fn watch(mut self, length: Duration) -> anyhow::Result<Vec<u32>> {
-        let (end, mut ages) = (Instant::now() + length, Vec::new());
+    /// Returns the ages of all changes that arrive within `duration`, in microseconds.
+    pub(super) async fn watch(mut self, duration: Duration) -> anyhow::Result<Vec<u32>> {
+        let (end, mut ages) = (Instant::now() + duration, Vec::new());
         // The snapshot contains old views.
         self.count_nodes().await?;
         while let Ok(frame) = timeout_at(end, self.next()).await {
@@ -57,7 +57,7 @@ impl Viewer {
                 ages.push(u32::try_from(now.saturating_sub(changed)).unwrap_or(u32::MAX));
             }
         }
-        ensure!(!ages.is_empty(), "a viewer received no change in {length:?}");
+        ensure!(!ages.is_empty(), "a viewer received no change in {duration:?}");
         Ok(ages)
     }
 }

@@ -58,16 +58,16 @@ pub(super) struct Watcher {
 #[derive(Debug, Default)]
 struct HealthState {
     /// The status of the process as a whole.
-    whole: Option<Health>,
+    overall: Option<Health>,
     /// Whether the services of the role are ready. `None` if the role does not report it.
     ready: Option<bool>,
 }
 
 impl HealthState {
     fn health(&self) -> Option<Health> {
-        let whole = self.whole?;
-        let is_not_ready = whole == Health::Serving && self.ready == Some(false);
-        Some(if is_not_ready { Health::NotServing } else { whole })
+        let overall = self.overall?;
+        let is_not_ready = overall == Health::Serving && self.ready == Some(false);
+        Some(if is_not_ready { Health::NotServing } else { overall })
     }
 }
 
@@ -108,7 +108,7 @@ impl Watcher {
     }
 
     async fn report(&self, update: Update) {
-        // An error means that the console stops.
+        // An error means that the console is shutting down.
         let _ = self.reports.send(Report { address: self.address.clone(), update }).await;
     }
 
@@ -134,11 +134,11 @@ impl Watcher {
         };
         tokio::select! {
             () = observing => (),
-            () = self.check(channel.clone()) => (),
+            () = self.watch_health(channel.clone()) => (),
         }
     }
 
-    /// Reports what the process sends until the stream ends.
+    /// Reports the views, events and logs of the process until the stream ends.
     async fn observe(&self, channel: Channel) -> Result<(), Status> {
         let mut client =
             ObserveServiceClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT);
@@ -180,9 +180,9 @@ impl Watcher {
 
     /// Reports the identity of the process, and whether it supports faults.
     async fn identify(&self, response: &WatchResponse, channel: Channel) {
-        let alive = Duration::from_micros(response.since_start_us);
+        let uptime = Duration::from_micros(response.since_start_us);
         let (role, name) = (response.role.clone(), response.node.clone());
-        let started = Some(now().saturating_sub(alive.as_millis() as u64));
+        let started = Some(now().saturating_sub(uptime.as_millis() as u64));
         self.report(Update::Identity(Identity { role, name, started })).await;
         self.identified.notify_one();
         self.report(Update::FaultsEnabled(has_faults(channel).await)).await;
@@ -198,7 +198,7 @@ impl Watcher {
     }
 
     /// Reports the health until the stream ends.
-    async fn check(&self, channel: Channel) {
+    async fn watch_health(&self, channel: Channel) {
         let mut client = HealthClient::new(channel).max_decoding_message_size(HEALTH_LIMIT);
         let request = HealthCheckRequest { service: String::new() };
         let Ok(response) = client.watch(request).await else { return };
@@ -211,7 +211,7 @@ impl Watcher {
                 | ServingStatus::NotServing
                 | ServingStatus::ServiceUnknown => Health::NotServing,
             };
-            self.update_health(|state| state.whole = Some(health)).await;
+            self.update_health(|state| state.overall = Some(health)).await;
         }
     }
 }
@@ -225,8 +225,8 @@ fn retry_interval(lost: Option<Duration>) -> Duration {
     }
 }
 
-/// Whether faults are enabled. A process with faults rejects this invalid suspension as an invalid
-/// argument.
+/// Whether faults are enabled. Probes with a suspension of 0 ms, which only a process with faults
+/// enabled rejects as `InvalidArgument`.
 async fn has_faults(channel: Channel) -> bool {
     let request = chassis::client::request(SuspendRequest { period_ms: 0 }, TIMEOUT);
     let response = FaultServiceClient::new(channel).suspend(request).await;
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn process_that_is_not_ready_is_not_serving() {
-        let health = |whole, ready| HealthState { whole: Some(whole), ready }.health();
+        let health = |overall, ready| HealthState { overall: Some(overall), ready }.health();
         for ready in [None, Some(true)] {
             assert_eq!(health(Health::Serving, ready), Some(Health::Serving));
         }
@@ -261,7 +261,7 @@ mod tests {
         assert_eq!(health(Health::NotServing, Some(true)), Some(Health::NotServing));
     }
 
-    /// Shows a view that is too large to be kept, and then one that is too large to be received.
+    /// Sends a view that is too large to be kept, and then one that is too large to be received.
     struct Hostile;
 
     #[tonic::async_trait]
@@ -274,8 +274,8 @@ mod tests {
             _: Request<WatchRequest>,
         ) -> Result<Response<Self::WatchStream>, Status> {
             let views = [VIEW_LIMIT + 1, MESSAGE_LIMIT].map(|length| {
-                let seen = Some(Payload::View("x".repeat(length)));
-                Ok(WatchResponse { payload: seen, ..WatchResponse::default() })
+                let payload = Some(Payload::View("x".repeat(length)));
+                Ok(WatchResponse { payload, ..WatchResponse::default() })
             });
             Ok(Response::new(tokio_stream::iter(views)))
         }

@@ -7,8 +7,8 @@ use axum::body::Bytes;
 
 use crate::messages::EncodedFrame;
 
-const SNAPSHOT_MS: u64 = 10_000;
-/// Milliseconds that are kept if there is room.
+const SNAPSHOT_INTERVAL_MS: u64 = 10_000;
+/// How long entries are kept if there is room.
 pub(super) const RETENTION_MS: u64 = 600_000;
 
 /// Frames and snapshots, the oldest first. The first is a snapshot.
@@ -41,11 +41,12 @@ impl History {
         Self { bytes_limit, ..Self::default() }
     }
 
-    /// Frames are dropped together with their snapshot, so that a quarter of the memory needs one.
+    /// Whether a snapshot is due: periodically, and once the frames since the last one fill a
+    /// quarter of the memory, because frames are dropped together with their snapshot.
     pub(super) fn needs_snapshot(&self, at: u64) -> bool {
         let last = self.entries.iter().rev().find(|entry| entry.is_snapshot);
         self.bytes_since_snapshot > self.bytes_limit / 4
-            || last.is_none_or(|last| SNAPSHOT_MS <= at.abs_diff(last.at))
+            || last.is_none_or(|last| SNAPSHOT_INTERVAL_MS <= at.abs_diff(last.at))
     }
 
     pub(super) fn push_snapshot(&mut self, at: u64, number: u64, encoded: EncodedFrame) {
@@ -61,8 +62,8 @@ impl History {
 
     pub(super) fn frame(&self, number: u64) -> Option<&EncodedFrame> {
         let at = self.entries.partition_point(|entry| entry.number < number);
-        let of_number = self.entries.range(at..).take_while(|entry| entry.number == number);
-        of_number.filter(|entry| !entry.is_snapshot).map(|entry| &entry.encoded).next()
+        let matching = self.entries.range(at..).take_while(|entry| entry.number == number);
+        matching.filter(|entry| !entry.is_snapshot).map(|entry| &entry.encoded).next()
     }
 
     fn push(&mut self, entry: Entry) {

@@ -15,15 +15,15 @@ fn at(port: u16) -> Arc<str> {
     format!("127.0.0.1:{port}").into()
 }
 
-fn known(role: &str, name: &str, started: u64) -> Update {
+fn identity(role: &str, name: &str, started: u64) -> Update {
     let (role, name) = (role.to_owned(), name.to_owned());
     Update::Identity(Identity { role, name, started: Some(started) })
 }
 
 /// A cluster with one node that was identified at time 1,000.
-fn one() -> ClusterState {
+fn one_node() -> ClusterState {
     let mut state = ClusterState::new(BYTES);
-    state.apply(1_000, &at(1), known("raft-node", "1", 500));
+    state.apply(1_000, &at(1), identity("raft-node", "1", 500));
     state
 }
 
@@ -39,7 +39,7 @@ fn history(state: &ClusterState, from: u64, to: u64) -> Value {
 
 #[test]
 fn node_is_added_updated_and_removed() {
-    let mut state = one();
+    let mut state = one_node();
     let first = frame(&mut state, 1_000);
     assert_eq!(first["nodes"][0]["key"], "raft/1");
     assert_eq!(first["nodes"][0]["view"], Value::Null);
@@ -66,20 +66,20 @@ fn node_is_added_updated_and_removed() {
 
 #[test]
 fn unreachable_node_is_removed_after_a_minute() {
-    let mut state = one();
+    let mut state = one_node();
     state.apply(2_000, &at(1), Update::Health(Health::Unreachable));
     state.frame(2_000, None);
     assert!(state.frame(2_000 + UNREACHABLE_LIMIT_MS - 1, None).is_none());
     assert_eq!(frame(&mut state, 2_000 + UNREACHABLE_LIMIT_MS)["gone"], json!(["raft/1"]));
-    state.apply(100_000, &at(1), known("raft-node", "1", 99_000));
+    state.apply(100_000, &at(1), identity("raft-node", "1", 99_000));
     assert_eq!(frame(&mut state, 100_000)["nodes"][0]["started"], 99_000);
 }
 
 #[test]
 fn new_process_at_an_address_replaces_the_old_one() {
-    let mut state = one();
+    let mut state = one_node();
     state.frame(1_000, None);
-    state.apply(2_000, &at(1), known("chord-node", "24", 1_500));
+    state.apply(2_000, &at(1), identity("chord-node", "24", 1_500));
     let frame = frame(&mut state, 2_000);
     assert_eq!(frame["gone"], json!(["raft/1"]));
     assert_eq!(frame["nodes"][0]["key"], "chord/24");
@@ -87,13 +87,13 @@ fn new_process_at_an_address_replaces_the_old_one() {
 
 #[test]
 fn moved_node_is_updated_only_from_its_new_address() {
-    let mut state = one();
+    let mut state = one_node();
     state.apply(1_000, &at(1), Update::Health(Health::Unreachable));
     // The node restarts at another address before its old address disappears.
-    state.apply(2_000, &at(2), known("raft-node", "1", 1_500));
+    state.apply(2_000, &at(2), identity("raft-node", "1", 1_500));
     state.apply(2_000, &at(2), Update::Health(Health::Serving));
     state.apply(3_000, &at(1), Update::Health(Health::Unreachable));
-    state.apply(4_000, &at(1), known("chord-node", "24", 3_500));
+    state.apply(4_000, &at(1), identity("chord-node", "24", 3_500));
     state.apply(5_000, &at(1), Update::Removed);
     let node = state.nodes.get("raft/1").expect("it is there");
     assert_eq!((&*node.address, node.health), (&*at(2), Health::Serving));
@@ -103,7 +103,7 @@ fn moved_node_is_updated_only_from_its_new_address() {
 
 #[test]
 fn faults_are_shown_until_they_end_or_the_process_restarts() {
-    let mut state = one();
+    let mut state = one_node();
     state.set_faults(1_000, "raft/1", |faults| faults.suspended_until = Some(3_000));
     let faults =
         |state: &ClusterState| serde_json::to_value(&state.nodes["raft/1"].faults).unwrap();
@@ -116,10 +116,10 @@ fn faults_are_shown_until_they_end_or_the_process_restarts() {
         faults.partitions.push(partition);
     });
     // A small difference is clock drift, not a restart.
-    state.apply(4_000, &at(1), known("raft-node", "1", 900));
+    state.apply(4_000, &at(1), identity("raft-node", "1", 900));
     let partition = json!({ "partitions": [{ "peers": ["2"], "direction": "in" }] });
     assert_eq!(faults(&state), partition);
-    state.apply(9_000, &at(1), known("raft-node", "1", 8_000));
+    state.apply(9_000, &at(1), identity("raft-node", "1", 8_000));
     assert_eq!(faults(&state), json!({}));
 }
 
@@ -127,7 +127,7 @@ fn faults_are_shown_until_they_end_or_the_process_restarts() {
 fn invalid_and_long_reports_are_bounded() {
     let mut state = ClusterState::new(BYTES);
     let long = "ü".repeat(10_000);
-    state.apply(1, &at(1), known(&long, &long, 0));
+    state.apply(1, &at(1), identity(&long, &long, 0));
     let hostile = "<img src=x onerror=alert(1)>".to_owned() + &long;
     state.apply(2, &at(1), Update::Event(hostile.clone()));
     for nonsense in ["", "{", "[]", "7", "\"text\"", "{\"a\":", &"[".repeat(100_000)] {
@@ -149,7 +149,7 @@ fn invalid_and_long_reports_are_bounded() {
 
 #[test]
 fn history_replays_from_any_time() {
-    let mut state = one();
+    let mut state = one_node();
     assert!(state.history(0, u64::MAX).is_none());
     for second in 1..60_u64 {
         state.apply(second * 1_000, &at(1), Update::View(format!(r#"{{"term":{second}}}"#)));
@@ -173,7 +173,7 @@ fn history_replays_from_any_time() {
 
 #[test]
 fn history_spans_a_long_idle_period() {
-    let mut state = one();
+    let mut state = one_node();
     state.frame(1_000, None);
     let later = 2 * limits::RETENTION_MS;
     state.apply(later, &at(1), Update::Event("becomes leader".to_owned()));
@@ -197,7 +197,7 @@ fn emptied_history_restarts_with_a_snapshot() {
     let mut state = ClusterState::new(50_000);
     let pad = |length: usize| Update::View(format!(r#"{{"pad":"{}"}}"#, "x".repeat(length)));
     for id in [1, 2] {
-        state.apply(1_000, &at(id), known("raft-node", &id.to_string(), 500));
+        state.apply(1_000, &at(id), identity("raft-node", &id.to_string(), 500));
     }
     state.frame(1_000, None);
     for (step, length) in [(1_100, 100_000), (1_200, 10)] {
@@ -212,7 +212,7 @@ fn emptied_history_restarts_with_a_snapshot() {
 
 #[test]
 fn traffic_is_shown_until_reports_stop() {
-    let mut state = one();
+    let mut state = one_node();
     state.frame(1_000, None);
     let sent = |count| [("2".to_owned(), count)].into();
     state.apply(1_000, &at(1), Update::Traffic(5_000_000, sent(100)));
@@ -232,7 +232,7 @@ fn traffic_is_shown_until_reports_stop() {
 
 #[test]
 fn clock_set_back_does_not_stop_updates() {
-    let mut state = one();
+    let mut state = one_node();
     let [late, early] = [10_000_000, 5_000_000];
     let line = LogLine { fields: "{}".into(), ..LogLine::default() };
     state.apply(late, &at(1), Update::Log(line.clone()));
@@ -247,7 +247,7 @@ fn clock_set_back_does_not_stop_updates() {
     assert_eq!(
         document["nodes"][0]["traffic"],
         Value::Null,
-        "the rate is unknown after a malformed report"
+        "the rate is outdated after the clock is set back"
     );
     assert_eq!(state.checked_at, early);
     let document = history(&state, early, u64::MAX);
@@ -258,7 +258,7 @@ fn clock_set_back_does_not_stop_updates() {
 fn restart_is_detected_after_the_clock_is_set_back() {
     let mut state = ClusterState::new(BYTES);
     for (seen_at, commits) in [(10_000_000, [7, 8]), (5_000_000, [0, 1])] {
-        state.apply(seen_at, &at(1), known("raft-node", "1", seen_at - 1_000));
+        state.apply(seen_at, &at(1), identity("raft-node", "1", seen_at - 1_000));
         state.apply(seen_at, &at(1), Update::Health(Health::Serving));
         for commit in commits {
             let view = json!({"id": 1, "role": "follower", "term": 5, "leader": 2, "vote": 2,
@@ -268,19 +268,19 @@ fn restart_is_detected_after_the_clock_is_set_back() {
         }
         state.apply(seen_at + 6_000, &at(1), Update::Health(Health::Unreachable));
     }
-    let forward = state
+    let monotonic = state
         .checkers
         .get_mut("raft")
         .expect("a system")
         .all()
         .into_iter()
         .find(|it| it.id == "raft/monotonic");
-    assert_eq!(forward.expect("a guarantee").passed, Some(true));
+    assert_eq!(monotonic.expect("a guarantee").passed, Some(true));
 }
 
 #[test]
 fn frame_has_log_positions_without_content() {
-    let mut state = one();
+    let mut state = one_node();
     state.frame(1_000, None);
     let line = LogLine { message: "a secret".into(), fields: "{}".into(), ..LogLine::default() };
     state.apply(2_000, &at(1), Update::Log(line.clone()));
@@ -300,7 +300,7 @@ fn frame_has_log_positions_without_content() {
 
 #[test]
 fn slow_viewer_receives_each_missed_frame_or_a_snapshot() {
-    let mut state = one();
+    let mut state = one_node();
     assert!(matches!(state.next_after(0), NextMessage::UpToDate));
     for step in 1..=LAG_LIMIT {
         state.apply(step, &at(1), Update::View(format!(r#"{{"step":{step}}}"#)));
@@ -308,7 +308,7 @@ fn slow_viewer_receives_each_missed_frame_or_a_snapshot() {
     }
     for seen in 0..LAG_LIMIT {
         let NextMessage::Frame(number, frame) = state.next_after(seen) else {
-            panic!("{seen} has one after it")
+            panic!("no frame follows {seen}")
         };
         let frame: Value = serde_json::from_str(frame.json()).expect("JSON");
         assert_eq!((seen + 1, &frame["number"]), (number, &json!(number)));
@@ -323,7 +323,7 @@ fn slow_viewer_receives_each_missed_frame_or_a_snapshot() {
 #[test]
 fn viewer_receives_a_snapshot_when_frames_were_dropped() {
     let mut state = ClusterState::new(1_000);
-    state.apply(1, &at(1), known("raft-node", "1", 0));
+    state.apply(1, &at(1), identity("raft-node", "1", 0));
     state.apply(1, &at(1), Update::View(format!(r#"{{"pad":"{}"}}"#, "x".repeat(2_000))));
     state.frame(1, None);
     assert!(matches!(state.next_after(0), NextMessage::Snapshot));

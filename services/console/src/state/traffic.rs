@@ -12,7 +12,7 @@ const MIN_INTERVAL_US: u64 = 500_000;
 const WINDOW_US: u64 = 4_000_000;
 /// Nodes report counts only when they change: after this many milliseconds the rate is zero.
 const TIMEOUT_MS: u64 = 2_500;
-/// A rate is updated when it differs by more than one part in this many.
+/// A rate is updated when it changes by more than `1 / CHANGE_PARTS`.
 const CHANGE_PARTS: u64 = 5;
 
 /// Messages per second by peer, without zeros.
@@ -28,8 +28,8 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    /// Adds the counts of a node after `alive_us` microseconds of uptime. Returns the rates if they
-    /// differ from `published`.
+    /// Adds the counts of a node after `uptime_us` microseconds of uptime. Returns the rates if
+    /// they differ from `published`.
     ///
     /// # Errors
     ///
@@ -37,7 +37,7 @@ impl Meter {
     pub(super) fn update(
         &mut self,
         at: u64,
-        alive_us: u64,
+        uptime_us: u64,
         sent: BTreeMap<String, u64>,
         published: &Rates,
     ) -> Result<Option<Rates>, String> {
@@ -49,17 +49,17 @@ impl Meter {
         if let Some((last, before)) = self.counts.back() {
             let decreased =
                 |(peer, count): (&String, &u64)| sent.get(peer).is_some_and(|new| new < count);
-            if alive_us < *last || before.iter().any(decreased) {
+            if uptime_us < *last || before.iter().any(decreased) {
                 // The process has restarted.
                 self.counts.clear();
-            } else if alive_us - last < MIN_INTERVAL_US {
+            } else if uptime_us - last < MIN_INTERVAL_US {
                 return Ok(None);
             }
         }
         self.updated_at = at;
-        self.counts.push_back((alive_us, sent));
-        // The newest count that is older than the window is its start.
-        while self.counts.get(1).is_some_and(|(next, _)| WINDOW_US <= alive_us - next) {
+        self.counts.push_back((uptime_us, sent));
+        // The window starts at the newest count that is at least `WINDOW_US` old.
+        while self.counts.get(1).is_some_and(|(next, _)| WINDOW_US <= uptime_us - next) {
             self.counts.pop_front();
         }
         let rates = self.rates();
@@ -112,9 +112,9 @@ mod tests {
     impl Tracker {
         /// Adds counts at this second. Returns whether the rates changed.
         fn update(&mut self, second: f64, sent: &[(&str, u64)]) -> bool {
-            let alive_us = (second * 1e6) as u64;
+            let uptime_us = (second * 1e6) as u64;
             let sent = sent.iter().map(|(peer, count)| ((*peer).to_owned(), *count)).collect();
-            let rates = self.meter.update(0, alive_us, sent, &self.rates).expect("few");
+            let rates = self.meter.update(0, uptime_us, sent, &self.rates).expect("few");
             rates.map(|rates| self.rates = rates).is_some()
         }
 

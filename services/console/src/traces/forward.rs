@@ -1,7 +1,7 @@
 //! Forwards received spans to another collector through a bounded queue.
 //!
 //! Spans are dropped and counted when the queue is full, when the collector rejects them, or after
-//! a minute of retries. At shutdown the queue has a moment to drain.
+//! a minute of retries. At shutdown the queue gets a short time to drain.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,7 +57,7 @@ struct Counts {
 }
 
 impl Forwarder {
-    /// Starts a task that sends the queue until the process ends.
+    /// Starts a task that sends the queue until the process exits.
     pub(crate) fn start(channel: Channel) -> Self {
         let (queue, batches) = mpsc::channel(MESSAGES_LIMIT);
         let capacity = Arc::new(Semaphore::new(BYTES_LIMIT as usize));
@@ -87,7 +87,7 @@ impl Forwarder {
         (accepted.load(Ordering::Relaxed), dropped.load(Ordering::Relaxed))
     }
 
-    /// Waits until the queue is empty, at most until the timeout.
+    /// Waits until the queue is empty, for at most `timeout`.
     pub(crate) async fn finish(&self, timeout: Duration) {
         if tokio::time::timeout(timeout, self.capacity.acquire_many(BYTES_LIMIT)).await.is_err() {
             warn!("stopped before all spans were forwarded; the rest is lost");

@@ -25,7 +25,7 @@ use super::{Batch, Forwarder, SOURCE_LIMIT, SPAN_LIMIT, Traces};
 const MESSAGE_LIMIT: usize = 1 << 20;
 /// The most messages that are received at once.
 const MESSAGES_LIMIT: usize = 8;
-/// When a sender may retry after this limit was reached.
+/// How long a sender should wait after it hits `MESSAGES_LIMIT`.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Stores received spans, and forwards them if there is a forwarder. Clones share the limits.

@@ -27,7 +27,7 @@ fn at(milliseconds: u64) -> u64 {
     1_764_000_000_000_000_000 + milliseconds * 1_000_000
 }
 
-/// A span from one millisecond to another.
+/// A span with its start and end in milliseconds.
 fn span(trace: u128, id: u64, parent: u64, from: u64, to: u64) -> Span {
     Span {
         trace_id: trace.to_be_bytes().to_vec(),
@@ -246,10 +246,10 @@ fn forwarder_to(url: &str) -> Forwarder {
     Forwarder::start(Connector::new(None).connect_lazily(url, DEADLINE).expect("a channel"))
 }
 
-async fn counted(forwarder: &Forwarder, expected: (u64, u64)) {
-    let began = Instant::now();
+async fn wait_for_counts(forwarder: &Forwarder, expected: (u64, u64)) {
+    let started = Instant::now();
     while forwarder.counts() != expected {
-        assert!(began.elapsed() < TIMEOUT, "{:?} are not {expected:?}", forwarder.counts());
+        assert!(started.elapsed() < TIMEOUT, "{:?} are not {expected:?}", forwarder.counts());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -257,15 +257,15 @@ async fn counted(forwarder: &Forwarder, expected: (u64, u64)) {
 #[tokio::test]
 async fn received_spans_are_forwarded_and_rejections_counted() {
     let (listener, url) = listen().await;
-    let there = serve(listener, None);
+    let collector = serve(listener, None);
     let forwarder = forwarder_to(&url);
     let (listener, url) = listen().await;
     serve(listener, Some(forwarder.clone()));
     let mut client = Client::connect(url).await.expect("it serves");
     let spans = vec![span(1, 1, 0, 0, 1), Span::default(), span(1, 2, 1, 0, 1)];
     client.export(request(spans)).await.expect("a response");
-    counted(&forwarder, (2, 1)).await;
-    assert_eq!(there.lock().expect("the lock is not poisoned").stats().kept, 2);
+    wait_for_counts(&forwarder, (2, 1)).await;
+    assert_eq!(collector.lock().expect("the lock is not poisoned").stats().kept, 2);
 }
 
 #[tokio::test]
@@ -282,9 +282,9 @@ async fn spans_are_queued_while_the_collector_is_down() {
     }
     assert_eq!(forwarder.counts(), (0, 5), "the queue has 4 MiB");
     drop(listener.accept().await.expect("a connection"));
-    let began = Instant::now();
+    let started = Instant::now();
     forwarder.finish(Duration::from_millis(50)).await;
-    assert!(began.elapsed() >= Duration::from_millis(50), "nothing is sent");
+    assert!(started.elapsed() >= Duration::from_millis(50), "nothing is sent");
     serve(listener, None);
     forwarder.finish(TIMEOUT).await;
     assert_eq!(forwarder.counts(), (1, 9), "the receiver rejects large spans");

@@ -1,4 +1,4 @@
-//! What the page shows: the list of traces, one trace, and files in OTLP JSON.
+//! Formats traces for the page: the list of traces, one trace, and files in OTLP JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -191,7 +191,7 @@ impl Span {
         })
     }
 
-    /// Whether a text contains this one, which is in lower case.
+    /// Whether any field of the span contains `text`, which must be in lower case.
     fn contains(&self, text: &str) -> bool {
         let attributes = self.attributes.to_string();
         let error = self.error.as_deref().unwrap_or_default();
@@ -217,7 +217,7 @@ fn error(span: &otlp::Span) -> Option<String> {
     Some(message.unwrap_or_else(|| "failed".to_owned()))
 }
 
-/// Rounds to microseconds, because a float has no more digits for current times.
+/// Truncates to microseconds, because a float has no more digits for current times.
 fn milliseconds_since_1970(nanoseconds: u64) -> f64 {
     (nanoseconds / 1_000) as f64 / 1e3
 }

@@ -55,7 +55,7 @@ const FILES: &[(&str, &str)] = files![
     "waterfall.js",
 ];
 
-/// Serves the page compressed. Its length reveals no secret.
+/// Serves the page compressed. The files contain no secrets, so compression cannot leak any.
 pub(super) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/", get(async || file(FILES, "index.html")))
@@ -73,14 +73,14 @@ fn file(files: &[(&str, &'static str)], name: &str) -> Response {
     let Some((_, text)) = files.iter().find(|(known, _)| *known == name) else {
         return reject(StatusCode::NOT_FOUND, "the page has no such file");
     };
-    let kind = match name.rsplit_once('.').map(|(_, ending)| ending) {
+    let content_type = match name.rsplit_once('.').map(|(_, extension)| extension) {
         Some("html") => "text/html; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
         Some("svg") => "image/svg+xml",
         _ => "text/plain; charset=utf-8",
     };
-    ([(header::CONTENT_TYPE, kind)], *text).into_response()
+    ([(header::CONTENT_TYPE, content_type)], *text).into_response()
 }
 
 pub(super) async fn add_security_headers(mut response: Response) -> Response {

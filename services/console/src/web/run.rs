@@ -68,8 +68,8 @@ fn reachable(nodes: &Nodes) -> Vec<(String, Node)> {
 
 impl Frontend for Browser {
     fn nodes(&self, role: &str) -> Vec<Node> {
-        let ours = self.nodes.iter().filter(|(name, _)| has_role(name, role));
-        ours.map(|(_, node)| node.clone()).collect()
+        let matching = self.nodes.iter().filter(|(name, _)| has_role(name, role));
+        matching.map(|(_, node)| node.clone()).collect()
     }
 
     fn connector(&self) -> &Connector {
@@ -122,12 +122,12 @@ fn start(request: &RunRequest, browser: Browser) -> Result<Execution, String> {
     let (commands, definition) =
         find(&request.system).ok_or_else(|| format!("there is no system {}", request.system))?;
     let definition = definition.no_binary_name(true);
-    let explained = |error: clap::Error| strip(&error.render().to_string());
-    let arguments = definition.clone().try_get_matches_from(&request.words).map_err(explained)?;
+    let explain = |error: clap::Error| strip(&error.render().to_string());
+    let arguments = definition.clone().try_get_matches_from(&request.words).map_err(explain)?;
     if !allows(&definition, &arguments) {
         return Err("this command uses local files; run it in a terminal".to_owned());
     }
-    commands.start(&arguments, Arc::new(browser)).map_err(explained)
+    commands.start(&arguments, Arc::new(browser)).map_err(explain)
 }
 
 /// `POST /run`: runs a command, and responds with its output as one JSON object per line. The
@@ -161,8 +161,8 @@ pub(super) async fn run(
         }
         drop(permit);
     });
-    let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
-    (kind, Body::from_stream(ReceiverStream::new(receiver))).into_response()
+    let headers = [(header::CONTENT_TYPE, "application/x-ndjson")];
+    (headers, Body::from_stream(ReceiverStream::new(receiver))).into_response()
 }
 
 async fn execute(
@@ -188,9 +188,9 @@ async fn execute(
                 }
                 Output::Progress(text) => send(json!({ "progress": text })).await,
                 Output::Status(_) => (),
-                Output::Failure(why) => {
-                    send(json!({ "failure": why.to_string() })).await;
-                    failure = Some(why.to_string());
+                Output::Failure(error) => {
+                    send(json!({ "failure": error.to_string() })).await;
+                    failure = Some(error.to_string());
                 }
             }
         }
@@ -228,10 +228,10 @@ fn allows(mut command: &Command, mut path: &ArgMatches) -> bool {
 
 /// Commands that are hidden or use the local disk (`PathBuf`) run only in a terminal.
 fn is_allowed(command: &Command) -> bool {
-    !command.is_hide_set() && !command.get_arguments().any(is::<PathBuf>)
+    !command.is_hide_set() && !command.get_arguments().any(has_type::<PathBuf>)
 }
 
-fn is<T: 'static>(argument: &Arg) -> bool {
+fn has_type<T: 'static>(argument: &Arg) -> bool {
     argument.get_value_parser().type_id() == TypeId::of::<T>()
 }
 
@@ -262,16 +262,16 @@ fn field(argument: &Arg) -> Option<Value> {
     use ArgAction::{Append, Count, Help, HelpLong, HelpShort, SetFalse, SetTrue, Version};
     let choices = argument.get_possible_values();
     let action = argument.get_action();
-    // A program runs only in a terminal.
-    let is_hidden = argument.is_hide_set() || is::<OsString>(argument);
+    // An `OsString` argument names a program to start, which only a terminal allows.
+    let is_hidden = argument.is_hide_set() || has_type::<OsString>(argument);
     if is_hidden || matches!(action, Help | HelpShort | HelpLong | Version) {
         return None;
     }
     let kind = if matches!(action, SetTrue | SetFalse | Count) {
         "flag"
-    } else if is::<File>(argument) {
+    } else if has_type::<File>(argument) {
         "file"
-    } else if is::<Secret>(argument) {
+    } else if has_type::<Secret>(argument) {
         "secret"
     } else if choices.is_empty() {
         "text"

@@ -52,15 +52,15 @@ pub(super) async fn require_session(
 }
 
 /// Rejects requests from other sites. Without a token it also rejects unknown host names, because
-/// the name of an attacker may resolve to loopback (DNS rebinding).
+/// an attacker's host name may resolve to loopback (DNS rebinding).
 pub(super) async fn reject_cross_site(
     State(console): State<Console>,
     request: Request,
     next: Next,
 ) -> Response {
     let headers = request.headers();
-    let from = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
-    if from.is_some_and(|from| ![&b"same-origin"[..], b"none"].contains(&from))
+    let site = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
+    if site.is_some_and(|site| ![&b"same-origin"[..], b"none"].contains(&site))
         && request.uri().path() != "/"
     {
         return reject(StatusCode::FORBIDDEN, "the request comes from another site");
@@ -116,11 +116,11 @@ mod tests {
     #[test]
     fn only_the_cookie_of_this_start_is_accepted() {
         let session = Session::new(Some("0123456789abcdef".into()), false);
-        let right = format!("a=b; {COOKIE}={}; c=d", session.cookie);
-        assert!(session.is_authorized(&cookies(&right)));
-        let before = Session::new(Some("0123456789abcdef".into()), false);
-        assert!(!before.is_authorized(&cookies(&right)));
-        let short = &right[..right.len() - 8];
+        let valid = format!("a=b; {COOKIE}={}; c=d", session.cookie);
+        assert!(session.is_authorized(&cookies(&valid)));
+        let restarted = Session::new(Some("0123456789abcdef".into()), false);
+        assert!(!restarted.is_authorized(&cookies(&valid)));
+        let short = &valid[..valid.len() - 8];
         for invalid in ["", "a=b", COOKIE, &format!("{COOKIE}="), short] {
             assert!(!session.is_authorized(&cookies(invalid)), "{invalid}");
         }

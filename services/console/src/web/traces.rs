@@ -14,7 +14,7 @@ use crate::traces::{self, Filter, Trace};
 
 async fn summaries(console: &Console, filter: Filter) -> Vec<Value> {
     let spans = console.traces().find(|_| true);
-    // A filter that selects little decodes all spans.
+    // Blocks for a while, because a narrow filter decodes all spans.
     let listing = tokio::task::spawn_blocking(move || traces::list(&spans, &filter));
     listing.await.expect("it does not panic")
 }
@@ -29,7 +29,7 @@ pub(super) async fn get(State(console): State<Console>, Path(id): Path<String>) 
         return reject(StatusCode::BAD_REQUEST, "not a trace id: use 32 hexadecimal digits");
     };
     let spans = console.traces().find(|it| it == id);
-    // Null if the trace is unknown: its spans may still arrive, so that the page retries.
+    // Null if the trace is unknown: the page retries, because its spans may still arrive.
     json_response(&Trace::read(&spans))
 }
 

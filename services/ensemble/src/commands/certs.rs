@@ -21,7 +21,7 @@ pub(crate) const DIRECTORY: &str = "certs";
 /// The name of the certificate for clients.
 pub(crate) const CLIENT: &str = "client";
 
-/// Certificates contain this name of their issuer.
+/// The issuer name in every certificate.
 const AUTHORITY: &str = "Ensemble authority";
 const AUTHORITY_DAYS: u64 = 3650;
 /// Allows for a machine whose clock is behind.
@@ -55,7 +55,7 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let topology = context.topology()?;
-    let out = arguments.out.clone().unwrap_or_else(|| topology.home.join(DIRECTORY));
+    let out = arguments.out.clone().unwrap_or_else(|| topology.project_directory.join(DIRECTORY));
     let existed = out.join("ca.crt").exists() && !arguments.force;
     let existing = existed.then(|| Authority::read(&out)).transpose()?;
     let mut services: Vec<&str> = topology.role_services().collect();
@@ -70,24 +70,25 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
         names.extend_from_slice(&arguments.hosts);
         names.sort();
         names.dedup();
-        let leaf = authority.leaf(&out.join(service), names, arguments.days);
-        leaf.with_context(|| format!("certificate of {service}"))?;
+        let issued = authority.issue(&out.join(service), names, arguments.days);
+        issued.with_context(|| format!("certificate of {service}"))?;
     }
     let (count, days, out) = (services.len(), arguments.days, out.display());
     let signer = if existed { "the existing authority" } else { "a new authority" };
-    let mut screen = io::stdout();
-    writeln!(screen, "{count} certificates for {days} days, signed by {signer}, in {out}")?;
-    writeln!(screen, "use them with `ensemble up --certs {out}`, and keep {out}/ca.key private")?;
+    let mut stdout = io::stdout();
+    writeln!(stdout, "{count} certificates for {days} days, signed by {signer}, in {out}")?;
+    writeln!(stdout, "use them with `ensemble up --certs {out}`, and keep {out}/ca.key private")?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Fails if a key or a certificate that is not from this authority would be replaced.
 fn check_replaceable(out: &Path, services: &[&str], authority: Option<&Authority>) -> Result<()> {
-    let is_ours = |directory: &PathBuf| {
+    let is_same_issuer = |directory: &PathBuf| {
         let issuer = fs::read_to_string(directory.join("ca.crt"));
         authority.is_some_and(|authority| issuer.is_ok_and(|pem| pem == authority.pem))
     };
-    let directories = services.iter().map(|service| out.join(service)).filter(|it| !is_ours(it));
+    let directories =
+        services.iter().map(|service| out.join(service)).filter(|it| !is_same_issuer(it));
     let files =
         directories.flat_map(|it| ["ca.crt", "tls.key", "tls.crt"].map(|name| it.join(name)));
     let mut files = files.chain(authority.is_none().then(|| out.join("ca.key")));
@@ -138,7 +139,7 @@ impl Authority {
         Ok(Self { pem, issuer: Issuer::new(authority_params()?, key) })
     }
 
-    fn leaf(&self, directory: &Path, names: Vec<String>, days: u64) -> Result<()> {
+    fn issue(&self, directory: &Path, names: Vec<String>, days: u64) -> Result<()> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(names)?;
         let name =
@@ -186,19 +187,20 @@ fn create_directory(path: &Path) -> Result<()> {
         .with_context(|| format!("cannot create the directory {}", path.display()))
 }
 
-/// Everyone may read it.
+/// The mode of a file that everyone may read.
 const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
 
 /// Replaces a file atomically.
 fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
-    let beside = path.with_added_extension("new");
+    let temporary = path.with_added_extension("new");
     let write = || {
         // A file from an interrupted run may have other permissions.
-        let _ = fs::remove_file(&beside);
-        let mut file = OpenOptions::new().create_new(true).write(true).mode(mode).open(&beside)?;
+        let _ = fs::remove_file(&temporary);
+        let mut file =
+            OpenOptions::new().create_new(true).write(true).mode(mode).open(&temporary)?;
         file.write_all(text.as_bytes())?;
-        replace_file(&beside, path)
+        replace_file(&temporary, path)
     };
     write().with_context(|| format!("cannot write {}", path.display()))
 }
@@ -216,7 +218,7 @@ mod tests {
         let again = Authority::read(out.path()).expect("read");
         assert_eq!(authority.pem, again.pem);
         let directory = out.path().join("a");
-        again.leaf(&directory, vec!["a".to_owned(), "127.0.0.1".to_owned()], 1).expect("a leaf");
+        again.issue(&directory, vec!["a".to_owned(), "127.0.0.1".to_owned()], 1).expect("a leaf");
         assert_eq!(fs::read_to_string(directory.join("ca.crt")).expect("there"), authority.pem);
         let mode = |name: &str| {
             let metadata = fs::metadata(directory.join(name)).expect("there");

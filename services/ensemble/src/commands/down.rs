@@ -38,7 +38,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     };
     let started = Instant::now();
     if control::send(&directory, &Request::Down).await.is_err() {
-        // It is just starting, it is another version, or it has just ended.
+        // The supervisor is still starting, is another version, or has just exited.
         if let Err(error) = send_signal(pid, Signal::Terminate)
             && error.kind() == io::ErrorKind::PermissionDenied
         {

@@ -49,7 +49,7 @@ struct Options {
     /// Inject no faults, to compare
     #[arg(long, conflicts_with = "faults")]
     without_faults: bool,
-    /// Repeat the faults and the decisions of the clients of an earlier run
+    /// Repeat the faults and client operations of an earlier run
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
     /// The number of clients
@@ -78,9 +78,10 @@ impl Args for Arguments {
             let bugs = workload.bugs.iter();
             let bugs = bugs.map(|bug| PossibleValue::new(bug.name).help(bug.about));
             let bugs = PossibleValuesParser::new(bugs);
-            let has_protocol = workload.nemesis.kinds.iter().any(|kind| kind.is_network_fault());
+            let has_network_faults =
+                workload.nemesis.kinds.iter().any(|kind| kind.is_network_fault());
             let kinds = FaultKind::value_variants().iter();
-            let kinds = kinds.filter(|kind| has_protocol || !kind.is_network_fault());
+            let kinds = kinds.filter(|kind| has_network_faults || !kind.is_network_fault());
             let kinds = PossibleValuesParser::new(kinds.filter_map(ValueEnum::to_possible_value));
             let kinds = kinds.try_map(|kind| FaultKind::from_str(&kind, false));
             let command = Options::augment_args(Command::new(workload.system));
@@ -135,16 +136,16 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let state = chosen
         .as_deref()
         .map_or_else(|| context.directory(), |it| Ok(StateDirectory::within(it)))?;
-    let own = state.path().join("test").join(workload.system);
-    let output = chosen.unwrap_or_else(|| own.clone());
+    let default_output = state.path().join("test").join(workload.system);
+    let output = chosen.unwrap_or_else(|| default_output.clone());
     let (report, history) = (output.join("report.html"), output.join("history.jsonl"));
-    if output != own {
+    if output != default_output {
         check_replaceable(&report, fault_test::is_report)?;
         check_replaceable(&history, fault_test::is_history)?;
     }
     state.create()?;
     fs::create_dir_all(&output).with_context(|| format!("cannot make {}", output.display()))?;
-    // A short number is easier to pass on.
+    // A short number is easier to share.
     let seed = options.seed.unwrap_or_else(|| chassis::seed() % 1_000_000);
     let kinds = match (options.without_faults, options.faults.is_empty()) {
         (true, _) => Vec::new(),
@@ -161,7 +162,8 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         let work = async |context: &Context, volumes| {
             test(workload, &plan, Processes::new(workload.system, context, volumes)?, signals).await
         };
-        cluster::with_topology(workload.system, &own.join("cluster"), context, work).await?
+        let project = default_output.join("cluster");
+        cluster::with_topology(workload.system, &project, context, work).await?
     };
     let write = |path: &PathBuf, text: String| {
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
@@ -174,7 +176,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
 }
 
 /// Fails if the file exists, unless its beginning shows that an earlier run wrote it.
-fn check_replaceable(path: &Path, is_ours: fn(&str) -> bool) -> Result<()> {
+fn check_replaceable(path: &Path, is_from_a_run: fn(&str) -> bool) -> Result<()> {
     let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(()) };
     let mut beginning = Vec::new();
     if metadata.is_file() {
@@ -182,7 +184,7 @@ fn check_replaceable(path: &Path, is_ours: fn(&str) -> bool) -> Result<()> {
         read.with_context(|| format!("cannot read {}", path.display()))?;
     }
     ensure!(
-        metadata.is_file() && is_ours(&String::from_utf8_lossy(&beginning)),
+        metadata.is_file() && is_from_a_run(&String::from_utf8_lossy(&beginning)),
         "{} exists, and is not from an earlier run; move it, or choose another --output",
         path.display()
     );

@@ -71,7 +71,7 @@ impl Health {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let services = Services::of(context)?;
+    let services = Services::load(context)?;
     let mut targets = Vec::new();
     if arguments.targets.is_empty() {
         targets.extend_from_slice(services.known()?);
@@ -100,19 +100,19 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         }
         writeln!(out, "{}", context.palette.apply(table.to_string()))?;
     }
-    let all_serve = results.iter().all(|health| matches!(health, Health::Serving));
-    Ok(if all_serve { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let all_serving = results.iter().all(|health| matches!(health, Health::Serving));
+    Ok(if all_serving { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Known services: the running ones, or those of the default profile.
 struct Services {
-    /// An error matters only if the user gives no addresses.
+    /// An error matters only if the user names a service, or no target at all.
     known: Result<Vec<(String, SocketAddr)>>,
     client_certs: Option<PathBuf>,
 }
 
 impl Services {
-    fn of(context: &Context) -> Result<Self> {
+    fn load(context: &Context) -> Result<Self> {
         if let Some(state) = context.directory()?.running()? {
             let known =
                 state.services.into_iter().map(|service| (service.service, service.address));

@@ -23,7 +23,7 @@ const DEFAULT_TAIL: &str = "100";
 
 /// Show the logs of services
 ///
-/// Logs of stopped services are kept. The log `ensemble` is that of the supervisor.
+/// Logs of stopped services are kept. The supervisor's log is named `ensemble`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble logs                            the last lines of all services, by time
@@ -58,13 +58,13 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     let mut logs = open(&directory, &names)?;
     let mut last = Vec::new();
     for log in &mut logs {
-        let lines = log.unread()?;
+        let lines = log.read_new()?;
         let skipped = lines.len().saturating_sub(arguments.tail);
-        let mut when = String::new();
+        let mut time = String::new();
         for line in lines.into_iter().skip(skipped) {
             // A line without a timestamp belongs to the previous one.
-            when = timestamp(&line).unwrap_or(when);
-            last.push((when.clone(), (log.label.clone(), line)));
+            time = timestamp(&line).unwrap_or(time);
+            last.push((time.clone(), (log.label.clone(), line)));
         }
     }
     last.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -76,7 +76,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     loop {
         sleep(POLL_INTERVAL).await;
         for log in &mut logs {
-            show(log.labelled()?, raw, palette)?;
+            show(log.read_new_labelled()?, raw, palette)?;
         }
     }
 }
@@ -131,24 +131,23 @@ pub(crate) struct Log {
     label: String,
     path: PathBuf,
     file: File,
-    /// An incomplete last line.
-    rest: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 impl Log {
     fn open(path: PathBuf) -> Result<Self> {
         let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
-        Ok(Self { label: String::new(), path, file, rest: Vec::new() })
+        Ok(Self { label: String::new(), path, file, partial_line: Vec::new() })
     }
 
     /// Returns the new complete lines with the label of the log.
-    pub(crate) fn labelled(&mut self) -> Result<Vec<(String, String)>> {
-        Ok(self.unread()?.into_iter().map(|line| (self.label.clone(), line)).collect())
+    pub(crate) fn read_new_labelled(&mut self) -> Result<Vec<(String, String)>> {
+        Ok(self.read_new()?.into_iter().map(|line| (self.label.clone(), line)).collect())
     }
 
     /// Returns the new complete lines.
-    pub(crate) fn unread(&mut self) -> Result<Vec<String>> {
-        let mut bytes = std::mem::take(&mut self.rest);
+    pub(crate) fn read_new(&mut self) -> Result<Vec<String>> {
+        let mut bytes = std::mem::take(&mut self.partial_line);
         let position = self.file.stream_position()?;
         if self.file.metadata()?.len() < position {
             self.file.seek(SeekFrom::Start(0))?;
@@ -162,7 +161,7 @@ impl Log {
             self.file.read_to_end(&mut bytes)?;
         }
         let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |position| position + 1);
-        self.rest = bytes.split_off(end);
+        self.partial_line = bytes.split_off(end);
         Ok(String::from_utf8_lossy(&bytes).lines().map(str::to_owned).collect())
     }
 }
@@ -181,15 +180,15 @@ mod tests {
         };
         append("one\ntw");
         let mut log = Log::open(path.clone()).expect("opened");
-        assert_eq!(log.unread().expect("read"), ["one"]);
+        assert_eq!(log.read_new().expect("read"), ["one"]);
         append("o\n");
-        assert_eq!(log.unread().expect("read"), ["two"]);
+        assert_eq!(log.read_new().expect("read"), ["two"]);
         append("three\n");
         fs::rename(&path, directory.path().join("a.log.1")).expect("renamed");
         append("four\n");
-        assert_eq!(log.unread().expect("read"), ["three", "four"]);
+        assert_eq!(log.read_new().expect("read"), ["three", "four"]);
         append("five\n");
-        assert_eq!(log.unread().expect("read"), ["five"]);
+        assert_eq!(log.read_new().expect("read"), ["five"]);
     }
 
     #[test]

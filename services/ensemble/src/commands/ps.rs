@@ -79,7 +79,7 @@ fn as_table(state: &State, results: &[Health]) -> String {
     let now = watch::now();
     for (service, health) in state.services.iter().zip(results) {
         let ServiceState { service: name, role, address, pid, restarts, state, .. } = service;
-        let since = service.started_unix_ms.map(|since| now.saturating_sub(since));
+        let age = service.started_unix_ms.map(|since| now.saturating_sub(since));
         table.row([
             name.into(),
             role.into(),
@@ -88,7 +88,7 @@ fn as_table(state: &State, results: &[Health]) -> String {
             Cell::painted(state.name(), colour(*state)),
             if state.runs() { health.cell() } else { "-".into() },
             restarts.into(),
-            or_dash(since.map(|ms| short(Duration::from_millis(ms)))).into(),
+            or_dash(age.map(|ms| short(Duration::from_millis(ms)))).into(),
         ]);
     }
     table.to_string()

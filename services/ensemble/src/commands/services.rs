@@ -28,27 +28,27 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn stop(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let target = Target::of(arguments, context)?;
+    let target = Target::new(arguments, context)?;
     target.stop().await?;
-    target.report("stopped")
+    target.print_outcome("stopped")
 }
 
 pub(crate) async fn start(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let target = Target::of(arguments, context)?;
+    let target = Target::new(arguments, context)?;
     target.start().await?;
-    target.report("healthy")
+    target.print_outcome("healthy")
 }
 
 pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let target = Target::of(arguments, context)?;
+    let target = Target::new(arguments, context)?;
     target.stop().await?;
     target.start().await?;
-    target.report("healthy again")
+    target.print_outcome("healthy again")
 }
 
 /// Kills services and waits until the supervisor has noticed.
 pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let target = Target::of(arguments, context)?;
+    let target = Target::new(arguments, context)?;
     let mut killed = Vec::new();
     for service in &target.state.services {
         let (name, phase) = (&service.service, service.state.name());
@@ -63,7 +63,7 @@ pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<Exi
             target.sleep_or_fail(|| format!("{name} is still running")).await?;
         }
     }
-    target.report("killed")
+    target.print_outcome("killed")
 }
 
 struct Target<'a> {
@@ -76,7 +76,7 @@ struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    fn of(arguments: &'a Arguments, context: &Context) -> Result<Self> {
+    fn new(arguments: &'a Arguments, context: &Context) -> Result<Self> {
         let directory = context.directory()?;
         let state = directory.running()?.with_context(|| context.nothing_runs_message())?;
         for name in &arguments.services {
@@ -104,11 +104,11 @@ impl<'a> Target<'a> {
         self.wait(|phase| phase == Phase::Healthy).await
     }
 
-    /// Waits until all services are in the right phase.
-    async fn wait(&self, is_right: impl Fn(Phase) -> bool) -> Result<()> {
+    /// Waits until all services are in an expected phase.
+    async fn wait(&self, is_expected: impl Fn(Phase) -> bool) -> Result<()> {
         loop {
             let state = self.state()?;
-            let Some(service) = state.services.iter().find(|it| !is_right(it.state)) else {
+            let Some(service) = state.services.iter().find(|it| !is_expected(it.state)) else {
                 return Ok(());
             };
             let (name, phase) = (&service.service, service.state.name());
@@ -121,7 +121,7 @@ impl<'a> Target<'a> {
         Ok(state.only(self.names))
     }
 
-    /// Waits briefly. After the timeout, fails with the problem.
+    /// Waits briefly. After the timeout, fails with the message that `problem` returns.
     async fn sleep_or_fail(&self, problem: impl FnOnce() -> String) -> Result<()> {
         let seconds = self.timeout;
         ensure!(
@@ -133,9 +133,9 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    fn report(&self, what: &str) -> Result<ExitCode> {
-        let took = short(self.started.elapsed());
-        writeln!(io::stdout(), "{}: {what} after {took}", self.names.join(", "))?;
+    fn print_outcome(&self, outcome: &str) -> Result<ExitCode> {
+        let elapsed = short(self.started.elapsed());
+        writeln!(io::stdout(), "{}: {outcome} after {elapsed}", self.names.join(", "))?;
         Ok(ExitCode::SUCCESS)
     }
 }

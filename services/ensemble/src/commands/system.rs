@@ -18,7 +18,7 @@ use super::Context;
 
 /// The name of the additional command of each system.
 const SHELL: &str = "shell";
-/// The exit code of Unix tools whose reader has left before their work was done, as after `| head`.
+/// The exit code of Unix tools whose output pipe was closed early, as by `| head`.
 const BROKEN_PIPE: u8 = 141;
 
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ fn find(name: &str) -> Option<&'static Commands> {
 }
 
 /// Returns the commands of a system with the additional options and the shell.
-fn extended(commands: &Commands) -> Command {
+fn with_shared_options(commands: &Commands) -> Command {
     let shell = Command::new(SHELL)
         .about("Run commands from standard input, one per line, until `exit`")
         .long_about(
@@ -107,7 +107,7 @@ impl FromArgMatches for System {
 
 impl Subcommand for System {
     fn augment_subcommands(command: Command) -> Command {
-        command.subcommands(catalog::COMMANDS.iter().map(|commands| extended(commands)))
+        command.subcommands(catalog::COMMANDS.iter().map(|commands| with_shared_options(commands)))
     }
 
     fn augment_subcommands_for_update(command: Command) -> Command {

@@ -26,7 +26,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
 ///
 /// Every service of the profiles runs as a child process on 127.0.0.1, with the ports of
 /// compose.yaml. Services that exit are restarted by their restart policies. When this command
-/// ends, all of its services end too.
+/// exits, all of its services stop too.
 ///
 /// Every setting in `ensemble role ROLE --help` can be set in the environment or in `.env`.
 ///
@@ -82,8 +82,8 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
     if let Some(number) = arguments.host {
         preflight::host(number, topology.host_address(number)?)?;
     }
-    // A state without a supervisor means that it was killed, and its children may still be
-    // stopping.
+    // A leftover state file means that the last supervisor was killed, and its children may still
+    // be stopping.
     let timeout = if directory.read()?.is_some() { ORPHAN_TIMEOUT } else { Duration::ZERO };
     preflight::check(&plan, certs.as_deref(), timeout).await?;
     if arguments.detach && !arguments.background {
@@ -98,7 +98,7 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
         host: arguments.host,
         directory,
         lock,
-        launcher: Launcher::new(&topology.home)?,
+        launcher: Launcher::new(&topology.project_directory)?,
         palette: context.palette,
         background: arguments.background,
         started,
@@ -112,7 +112,7 @@ fn plan(topology: &Topology, selection: &Selection, context: &Context) -> Result
     for warning in topology.settings.apply(&mut plan.units, Conflict::Replace)? {
         eprintln!("ensemble: {warning}");
     }
-    if topology.home.join("compose.override.yaml").exists() {
+    if topology.project_directory.join("compose.override.yaml").exists() {
         eprintln!("ensemble: only Docker reads compose.override.yaml; write settings into .env");
     }
     Ok(plan)
@@ -122,7 +122,7 @@ fn plan(topology: &Topology, selection: &Selection, context: &Context) -> Result
 fn certs(arguments: &Arguments, topology: &Topology) -> Result<Option<PathBuf>> {
     let directory = match &arguments.certs {
         Some(directory) => directory.clone(),
-        None if arguments.tls => topology.home.join(super::certs::DIRECTORY),
+        None if arguments.tls => topology.project_directory.join(super::certs::DIRECTORY),
         None => return Ok(None),
     };
     let directory =

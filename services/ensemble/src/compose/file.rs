@@ -119,7 +119,7 @@ pub(crate) enum Restart {
     OnFailure(Option<u32>),
 }
 
-const OUR_IMAGES: &str = "ensemble";
+const IMAGE_NAMESPACE: &str = "ensemble";
 
 impl Compose {
     /// Parses YAML, including merge keys (`<<`). Variables are not interpolated yet.
@@ -235,8 +235,8 @@ impl Service {
 /// Returns the role in `[REGISTRY/]ensemble/ROLE[:TAG]`.
 fn role_of_image(image: &str) -> Option<&str> {
     let (image, name) = image.rsplit_once('/')?;
-    let ours = image == OUR_IMAGES || image.ends_with(&format!("/{OUR_IMAGES}"));
-    ours.then(|| name.split([':', '@']).next()).flatten()
+    let is_native = image == IMAGE_NAMESPACE || image.ends_with(&format!("/{IMAGE_NAMESPACE}"));
+    is_native.then(|| name.split([':', '@']).next()).flatten()
 }
 
 /// Parses a duration such as `500ms`, `10s`, `1m30s` or `2h`.

@@ -30,7 +30,7 @@ pub(crate) struct Unit {
     pub(crate) environment: BTreeMap<String, String>,
     pub(crate) address: SocketAddr,
     pub(crate) other_addresses: Vec<SocketAddr>,
-    /// Its dependencies.
+    /// The services that it depends on.
     pub(crate) after: Vec<(String, Condition)>,
     pub(crate) restart: Restart,
     pub(crate) stop_grace_period: Duration,

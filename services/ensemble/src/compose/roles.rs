@@ -1,4 +1,4 @@
-//! All roles by name. `ensemble` contains all of them and starts them as child processes of itself.
+//! All roles by name. This binary contains every role, and runs each as a child process.
 
 use anyhow::{Result, anyhow};
 use chassis::Role;

@@ -21,7 +21,7 @@ const RESERVED: [(&str, &str); 2] = [
 #[derive(Clone, Debug)]
 pub(crate) struct UserSettings {
     values: BTreeMap<String, String>,
-    /// The variables that the compose file refers to, which means that it decides where they go.
+    /// The variables that the compose file refers to. The file decides which services get them.
     interpolated: BTreeSet<String>,
 }
 
@@ -56,14 +56,14 @@ impl UserSettings {
                 bail!("{name} cannot be set for a topology: {remedy}");
             }
             let is_interpolated = self.interpolated.contains(name);
-            let has_it = |unit: &&mut Unit| {
+            let receives = |unit: &&mut Unit| {
                 let is_setting = settings(unit.role).any(|setting| setting == *name);
                 (is_setting && !unit.blank.contains(name))
                     || (is_interpolated && unit.environment.get(name) == Some(value))
             };
-            let receivers: Vec<_> = units.iter_mut().filter(has_it).collect();
+            let receivers: Vec<_> = units.iter_mut().filter(receives).collect();
             if receivers.is_empty() && !is_interpolated {
-                warnings.extend(unknown(name, units)?);
+                warnings.extend(check_unknown(name, units)?);
                 continue;
             }
             if !is_interpolated {
@@ -98,7 +98,8 @@ fn settings(role: &Role) -> impl Iterator<Item = String> {
     )
 }
 
-/// Fails if one value cannot stand for the values that the compose file gives these services.
+/// Fails if the compose file gives these services different values, or if `conflict` forbids
+/// replacing their common value.
 fn check_replaceable(name: &str, units: &[&mut Unit], conflict: Conflict) -> Result<()> {
     let mut set = units.iter().filter_map(|unit| Some((unit, unit.environment.get(name)?)));
     let Some((first, value)) = set.next() else { return Ok(()) };
@@ -119,7 +120,7 @@ fn check_replaceable(name: &str, units: &[&mut Unit], conflict: Conflict) -> Res
 
 /// Checks a variable that no service has. A misspelled setting is an error. Another variable with
 /// the prefix of a role is only a warning, because it may be meant for another program.
-fn unknown(name: &str, units: &[Unit]) -> Result<Option<String>> {
+fn check_unknown(name: &str, units: &[Unit]) -> Result<Option<String>> {
     let mut warning = None;
     for role in units.iter().map(|unit| unit.role) {
         let prefixes = [role.variables.0, CommonSettings::PREFIX];

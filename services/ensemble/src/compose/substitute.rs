@@ -36,11 +36,11 @@ fn in_word(c: char) -> bool {
 
 /// Changes `http://` to `https://` for URLs of services, which use TLS if there are certificates.
 pub(crate) fn to_tls(value: &str, services: &BTreeSet<String>) -> String {
-    let of_a_service = |rest: &&str| {
+    let names_a_service = |rest: &&str| {
         let host = rest.split([':', '/']).next().unwrap_or_default();
         services.contains(host)
     };
-    match value.strip_prefix("http://").filter(of_a_service) {
+    match value.strip_prefix("http://").filter(names_a_service) {
         Some(rest) => format!("https://{rest}"),
         None => value.to_owned(),
     }

@@ -24,14 +24,14 @@ const FILE: &str = "compose.yaml";
 pub(crate) const STATE_DIRECTORY: &str = ".ensemble";
 /// The variable with the default profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
-/// Variables that child processes inherit, in any case: Windows has `Path`.
+/// Variables that child processes inherit. Case-insensitive, because Windows has `Path`.
 const INHERITED_VARIABLES: [&str; 11] = [
     "HOME",
     "PATH",
     "RUST_BACKTRACE",
     "TMPDIR",
     "TZ",
-    // Without these, no process of Windows can open a socket or a temporary file.
+    // Without these, no Windows process can open a socket or a temporary file.
     "SYSTEMROOT",
     "TEMP",
     "TMP",
@@ -44,7 +44,7 @@ const INHERITED_VARIABLES: [&str; 11] = [
 #[derive(Clone)]
 pub(crate) struct Topology {
     /// The directory of the compose file, or the current directory if there is none.
-    pub(crate) home: PathBuf,
+    pub(crate) project_directory: PathBuf,
     /// The name of the file in errors.
     file: String,
     /// The base of relative paths in the file.
@@ -73,15 +73,17 @@ impl Topology {
     /// one in the binary. Also loads `.env` from the directory of the file, or from the current
     /// one. The caller's environment takes precedence.
     pub(crate) fn load(file: Option<&Path>, caller: &Environment) -> Result<Self> {
-        let (home, file) = home(file)?;
-        let dotenv = match fs::read_to_string(home.join(".env")) {
+        let (project, file) = locate(file)?;
+        let dotenv = match fs::read_to_string(project.join(".env")) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            read => read.with_context(|| format!("cannot read the .env in {}", home.display()))?,
+            read => {
+                read.with_context(|| format!("cannot read the .env in {}", project.display()))?
+            }
         };
         let Some(file) = file else {
-            let directory = home.join(STATE_DIRECTORY).join("topology");
+            let directory = project.join(STATE_DIRECTORY).join("topology");
             let text = embedded::text(FILE).context("the binary contains no topology")?;
-            let mut topology = Self::parse(FILE, &home, text, &dotenv, caller)?;
+            let mut topology = Self::parse(FILE, &project, text, &dotenv, caller)?;
             if topology.default_profiles.is_empty() {
                 let defaults = dotenv::parse(embedded::text(".env").unwrap_or_default(), |_| None)?;
                 topology.default_profiles = names(&defaults[PROFILES]);
@@ -90,7 +92,7 @@ impl Topology {
         };
         let name = file.display().to_string();
         let text = fs::read_to_string(&file).with_context(|| format!("cannot read {name}"))?;
-        Self::parse(&name, &home, &text, &dotenv, caller)
+        Self::parse(&name, &project, &text, &dotenv, caller)
     }
 
     /// Parses a compose file with relative paths based on `directory`.
@@ -108,10 +110,10 @@ impl Topology {
         let mut compose = Compose::parse(text).with_context(|| file.to_owned())?;
         compose.interpolate(&lookup).with_context(|| file.to_owned())?;
         let profiles = lookup(PROFILES).unwrap_or_default();
-        let own = caller.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let from_caller = caller.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Self {
-            settings: UserSettings::new(variables.into_iter().chain(own), text),
-            home: directory.to_owned(),
+            settings: UserSettings::new(variables.into_iter().chain(from_caller), text),
+            project_directory: directory.to_owned(),
             file: file.to_owned(),
             directory: directory.to_owned(),
             embedded: false,
@@ -140,12 +142,12 @@ impl Topology {
     /// Returns all names for a certificate: the service, its host, and their addresses.
     pub(crate) fn names_of(&self, service: &str) -> Vec<String> {
         let mut names = vec![service.to_owned()];
-        let Some(own) = self.services.get(service) else {
+        let Some(definition) = self.services.get(service) else {
             return names;
         };
-        names.extend_from_slice(own.addresses());
+        names.extend_from_slice(definition.addresses());
         if let Some((name, host)) =
-            own.network_of().and_then(|name| self.services.get_key_value(name))
+            definition.network_of().and_then(|name| self.services.get_key_value(name))
         {
             names.push(name.clone());
             names.extend_from_slice(host.addresses());
@@ -160,9 +162,9 @@ impl Topology {
         let mut chosen = BTreeMap::new();
         let mut skipped = Vec::new();
         for (name, service) in &self.services {
-            let here = host.as_deref().is_none_or(|host| self.belongs(service, host, &profiles));
+            let on_host = host.as_deref().is_none_or(|host| self.runs_on(service, host, &profiles));
             match service.role() {
-                _ if !is_active(service, &profiles) || !here => (),
+                _ if !is_active(service, &profiles) || !on_host => (),
                 Some(roles::HOST) => (),
                 Some(role) => _ = chosen.insert(name.as_str(), (role, service)),
                 None => skipped.push(name.clone()),
@@ -206,15 +208,15 @@ impl Topology {
 
     /// Whether a service runs on this host. Services without a host belong to every host that runs
     /// one of their profiles.
-    fn belongs(&self, service: &Service, host: &str, profiles: &[String]) -> bool {
-        let lives_there = |service: &Service| service.network_of() == Some(host);
-        let there = |other: &&Service| lives_there(other) && is_active(other, profiles);
-        let goes_with = |other: &Service| {
+    fn runs_on(&self, service: &Service, host: &str, profiles: &[String]) -> bool {
+        let is_on_host = |service: &Service| service.network_of() == Some(host);
+        let is_active_on_host = |other: &&Service| is_on_host(other) && is_active(other, profiles);
+        let shares_profile = |other: &Service| {
             other.profiles.iter().any(|profile| service.profiles.contains(profile))
         };
         match service.network_of() {
-            Some(_) => lives_there(service),
-            None => self.services.values().filter(there).any(goes_with),
+            Some(_) => is_on_host(service),
+            None => self.services.values().filter(is_active_on_host).any(shares_profile),
         }
     }
 
@@ -261,7 +263,7 @@ impl Topology {
         profiles: &[String],
     ) -> Result<Vec<&'a str>> {
         let mut order: Vec<&str> = Vec::with_capacity(chosen.len());
-        let mut left: Vec<&str> = chosen.keys().copied().collect();
+        let mut remaining: Vec<&str> = chosen.keys().copied().collect();
         for (name, (_, service)) in chosen {
             for (other, dependency) in &service.depends_on.0 {
                 let found = self.services.get(other);
@@ -271,18 +273,19 @@ impl Topology {
                 }
             }
         }
-        while !left.is_empty() {
+        while !remaining.is_empty() {
             let waits = |name: &&str| {
                 let mut others = chosen[name].1.depends_on.0.keys();
-                others.any(|other| left.contains(&other.as_str()))
+                others.any(|other| remaining.contains(&other.as_str()))
             };
-            let (waiting, ready): (Vec<_>, Vec<_>) = left.iter().copied().partition(|n| waits(n));
+            let (waiting, ready): (Vec<_>, Vec<_>) =
+                remaining.iter().copied().partition(|n| waits(n));
             if ready.is_empty() {
                 let cycle = waiting.join(", ");
                 bail!("{}: depends_on has a cycle: {cycle}", self.file);
             }
             order.extend(ready);
-            left = waiting;
+            remaining = waiting;
         }
         Ok(order)
     }
@@ -327,15 +330,15 @@ impl Topology {
 
     /// Returns pairs of a path in the container and a path on this machine.
     fn mounts(&self, service: &Service) -> Vec<(String, MountedPath)> {
-        let here = |source: &str| {
+        let resolve = |source: &str| {
             let is_volume = !source.starts_with(['.', '/', '~']);
             let path = match is_volume {
-                true => state_directory_in(&self.home).join("volumes").join(source),
+                true => state_directory_in(&self.project_directory).join("volumes").join(source),
                 false => self.directory.join(source.trim_start_matches("./")),
             };
             MountedPath { path: absolute(&path).unwrap_or(path), is_volume }
         };
-        service.mounts().map(|(source, target)| (target.to_owned(), here(source))).collect()
+        service.mounts().map(|(source, target)| (target.to_owned(), resolve(source))).collect()
     }
 
     /// Returns the complete environment of a child process.
@@ -347,14 +350,14 @@ impl Topology {
         selection: &Selection,
         caller: &Environment,
     ) -> BTreeMap<String, String> {
-        let own = |variable: &&str| {
+        let is_inherited = |variable: &&str| {
             // The service name of the caller must not be inherited.
             INHERITED_VARIABLES.iter().any(|name| name.eq_ignore_ascii_case(variable))
                 || (variable.starts_with("OTEL_") && *variable != "OTEL_SERVICE_NAME")
         };
         let mut environment: BTreeMap<String, String> = caller
             .iter()
-            .filter(|(variable, value)| own(variable) && !value.is_empty())
+            .filter(|(variable, value)| is_inherited(variable) && !value.is_empty())
             .map(|(variable, value)| (variable.to_owned(), value.to_owned()))
             .collect();
         let mounts = mounts.iter().map(|(target, mount)| (target.clone(), mount.path.clone()));
@@ -397,9 +400,9 @@ impl Topology {
     }
 }
 
-/// Returns the directory of the compose file, or the current one, and the file: `None` for the one
-/// in the binary.
-fn home(file: Option<&Path>) -> Result<(PathBuf, Option<PathBuf>)> {
+/// Returns the project directory and the compose file. If there is no file, returns the current
+/// directory and `None`.
+fn locate(file: Option<&Path>) -> Result<(PathBuf, Option<PathBuf>)> {
     let current = std::env::current_dir().context("cannot find the current directory")?;
     let found = match file {
         Some(file) => Some(current.join(file)),
@@ -411,13 +414,13 @@ fn home(file: Option<&Path>) -> Result<(PathBuf, Option<PathBuf>)> {
     Ok((directory, found))
 }
 
-/// Returns the state directory. The compose file may be invalid.
+/// Returns the state directory. Works even if the compose file is invalid.
 pub(crate) fn state_directory(file: Option<&Path>) -> Result<PathBuf> {
-    Ok(state_directory_in(&home(file)?.0))
+    Ok(state_directory_in(&locate(file)?.0))
 }
 
-fn state_directory_in(home: &Path) -> PathBuf {
-    home.join(STATE_DIRECTORY)
+fn state_directory_in(project: &Path) -> PathBuf {
+    project.join(STATE_DIRECTORY)
 }
 
 fn is_active(service: &Service, profiles: &[String]) -> bool {

@@ -36,9 +36,9 @@ impl Launcher {
 pub(crate) struct Process {
     child: Child,
     pub(crate) pid: u32,
-    /// Copy the output to the sink.
+    /// The tasks that copy the output to the sink.
     copies: JoinSet<()>,
-    /// The child stops when its standard input closes, so it also ends if the supervisor is killed.
+    /// The child stops when its standard input closes, so it cannot outlive the supervisor.
     stdin: Option<ChildStdin>,
 }
 
@@ -70,8 +70,8 @@ impl Process {
         Ok(Self { child, pid, copies, stdin })
     }
 
-    /// Waits for the end of the process. It is cancel safe.
-    pub(crate) async fn ended(&mut self) -> io::Result<ExitStatus> {
+    /// Waits for the process to exit. Cancel safe.
+    pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
         self.child.wait().await
     }
 
@@ -88,7 +88,7 @@ impl Process {
     }
 
     pub(crate) fn kill(&mut self) {
-        // The child may have just ended.
+        // The child may have just exited.
         let _ = self.child.start_kill();
     }
 }

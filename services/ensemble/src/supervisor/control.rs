@@ -1,6 +1,6 @@
 //! The control port, by which other commands add, start and stop services.
 //!
-//! It is a TCP port on loopback, because every operating system has those. A connection carries one
+//! It is a TCP port on loopback, which works on every operating system. A connection carries one
 //! request and one response in JSON. The request begins with a secret, which only the user who
 //! started the supervisor can read.
 
@@ -22,7 +22,7 @@ use crate::supervisor::state::StateDirectory;
 
 /// The file with the port and the secret.
 const FILE: &str = "control";
-/// The environments of hundreds of services fit, in bytes.
+/// In bytes. Enough for the environments of hundreds of services.
 const REQUEST_LIMIT: u64 = 4 << 20;
 const QUEUE_LIMIT: usize = 16;
 /// Timeout of a request and its response.
@@ -55,26 +55,26 @@ pub(crate) struct Setting {
 type Response = Result<(), String>;
 
 /// A request and the channel for its response.
-pub(crate) type Call = (Request, oneshot::Sender<Response>);
+pub(crate) type PendingRequest = (Request, oneshot::Sender<Response>);
 
 /// Opens the port and returns the incoming requests.
-pub(crate) fn listen(directory: &StateDirectory) -> Result<mpsc::Receiver<Call>> {
+pub(crate) fn listen(directory: &StateDirectory) -> Result<mpsc::Receiver<PendingRequest>> {
     let secret = chassis::secret();
     let listener = open(directory, &secret).context("cannot open the control port")?;
-    let (calls, waiting) = mpsc::channel(QUEUE_LIMIT);
+    let (requests, receiver) = mpsc::channel(QUEUE_LIMIT);
     tokio::spawn(async move {
         loop {
             match listener.accept().await {
                 // Requests are served sequentially, so a hanging client delays the others until
                 // this timeout.
                 Ok((stream, _)) => {
-                    _ = timeout(EXCHANGE_TIMEOUT, serve(stream, &secret, &calls)).await;
+                    _ = timeout(EXCHANGE_TIMEOUT, serve(stream, &secret, &requests)).await;
                 }
                 Err(_) => sleep(ACCEPT_RETRY_INTERVAL).await,
             }
         }
     });
-    Ok(waiting)
+    Ok(receiver)
 }
 
 fn open(directory: &StateDirectory, secret: &str) -> io::Result<TcpListener> {
@@ -93,7 +93,11 @@ pub(crate) fn close(directory: &StateDirectory) {
     let _ = fs::remove_file(directory.path().join(FILE));
 }
 
-async fn serve(mut stream: TcpStream, secret: &str, calls: &mpsc::Sender<Call>) -> Result<()> {
+async fn serve(
+    mut stream: TcpStream,
+    secret: &str,
+    requests: &mpsc::Sender<PendingRequest>,
+) -> Result<()> {
     let mut received = vec![0; secret.len()];
     stream.read_exact(&mut received).await?;
     ensure!(received == secret.as_bytes(), "another user has connected");
@@ -102,14 +106,14 @@ async fn serve(mut stream: TcpStream, secret: &str, calls: &mpsc::Sender<Call>) 
     let response = match serde_json::from_slice(&text) {
         Ok(request) => {
             let (responder, response) = oneshot::channel();
-            calls.send((request, responder)).await?;
+            requests.send((request, responder)).await?;
             response.await?
         }
         // The binary may have been rebuilt while the topology was running.
         Err(error) => Err(format!("malformed request ({error})")),
     };
     stream.write_all(&serde_json::to_vec(&response)?).await?;
-    // Closing is not enough: on Windows, a service that has just started may have inherited it.
+    // Closing is not enough: on Windows, a service that has just started may inherit the socket.
     Ok(stream.shutdown().await?)
 }
 

@@ -23,10 +23,10 @@ use crate::terminal::palette::Palette;
 const FILE_LIMIT: u64 = 16 << 20;
 /// Longer lines are split.
 const LINE_LIMIT: usize = 64 << 10;
-/// The first lines of an error explain it. A panic needs two.
+/// How many lines of an error are kept. A panic message has two.
 const ERROR_LIMIT: usize = 2;
 const SCREEN_LIMIT: usize = 4096;
-/// How long to wait for a slow screen at the end.
+/// How long to wait for a slow screen at shutdown.
 const SCREEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct LogFile {
@@ -177,12 +177,12 @@ impl Sink {
     }
 }
 
-/// Calls `take` with each line until the source is closed.
-pub(crate) async fn copy_lines(source: impl AsyncRead + Unpin, mut take: impl FnMut(&str)) {
+/// Calls `on_line` with each line until the source is closed.
+pub(crate) async fn copy_lines(source: impl AsyncRead + Unpin, mut on_line: impl FnMut(&str)) {
     let mut reader = BufReader::new(source).take(LINE_LIMIT as u64);
     let mut line = Vec::new();
     while let Ok(1..) = reader.read_until(b'\n', &mut line).await {
-        take(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']));
+        on_line(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']));
         line.clear();
         reader.set_limit(LINE_LIMIT as u64);
     }

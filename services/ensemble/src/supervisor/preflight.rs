@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep};
 use crate::compose::plan::{MountedPath, Plan, Unit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Longer because it reads large tables in `/proc`.
+/// Longer because each poll reads large tables in `/proc`.
 const CONNECTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an ended connection may occupy a port: Linux assigns our ports to outgoing connections
-/// too, and reserves them for a minute after their end (`TIME_WAIT`, RFC 9293 3.6.1).
+/// How long a closed connection may occupy a port: Linux assigns our ports to outgoing connections
+/// too, and reserves them for a minute after they close (`TIME_WAIT`, RFC 9293 3.6.1).
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(65);
 
 /// Checks all requirements of the plan. `timeout` is how long to wait for stopping processes that
-/// still listen on the ports. Ended connections get a minute.
+/// still listen on the ports. Closed connections get a minute.
 pub(crate) async fn check(plan: &Plan, certs: Option<&Path>, timeout: Duration) -> Result<()> {
     let mut owners: BTreeMap<SocketAddr, &str> = BTreeMap::new();
     for unit in &plan.units {

@@ -12,7 +12,7 @@ use crate::supervisor::state::{State, StateDirectory};
 
 pub(crate) struct Registry(PathBuf);
 
-/// The file of this supervisor. It is removed when this is dropped.
+/// This supervisor's file in the registry, which is removed on drop.
 pub(crate) struct Entry(PathBuf);
 
 impl Drop for Entry {

@@ -21,11 +21,11 @@ use crate::supervisor::state::Phase;
 
 /// The delays before restarts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-/// A service that was healthy for this long restarts with the first delay again.
+/// A service that was healthy for this long has its backoff reset.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// Interval of the first health checks of a new process.
 const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// How long these checks are used.
+/// How long after the start the fast interval applies.
 const FAST_CHECK_PERIOD: Duration = Duration::from_secs(3);
 /// Interval of later checks, until the service is healthy for the first time.
 const SLOW_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -54,14 +54,14 @@ pub(crate) enum Change {
     Unhealthy {
         reason: String,
     },
-    /// It ended without a request.
+    /// The process exited without being asked to.
     Ended {
         reason: String,
         success: bool,
         /// The delay before the restart, if there is one.
         restart_delay: Option<Duration>,
     },
-    /// It ended on request.
+    /// The service stopped on request.
     Stopped {
         /// Whether it exceeded its grace period.
         killed: bool,
@@ -81,9 +81,9 @@ pub(crate) struct ServiceRunner {
     pub(crate) after: Vec<(watch::Receiver<Phase>, Condition)>,
 }
 
-enum End {
+enum Exit {
     Requested { killed: bool },
-    Exited { reason: String, success: bool, healthy_for: Duration },
+    Unexpected { reason: String, success: bool, healthy_for: Duration },
 }
 
 impl ServiceRunner {
@@ -102,8 +102,8 @@ impl ServiceRunner {
         let mut restarts = 0;
         loop {
             let (reason, success, healthy_for) = match self.run_process().await {
-                End::Requested { killed } => return self.report(Change::Stopped { killed }).await,
-                End::Exited { reason, success, healthy_for } => (reason, success, healthy_for),
+                Exit::Requested { killed } => return self.report(Change::Stopped { killed }).await,
+                Exit::Unexpected { reason, success, healthy_for } => (reason, success, healthy_for),
             };
             if healthy_for >= RECOVERY_TIME {
                 backoff.reset();
@@ -141,56 +141,56 @@ impl ServiceRunner {
         *self.stop.borrow() == StopMode::No
     }
 
-    /// Runs one process until it ends.
-    async fn run_process(&mut self) -> End {
-        let mut running = match Process::start(&self.unit, &self.sink, &self.launcher) {
-            Ok(running) => running,
+    /// Runs one process until it exits.
+    async fn run_process(&mut self) -> Exit {
+        let mut process = match Process::start(&self.unit, &self.sink, &self.launcher) {
+            Ok(process) => process,
             Err(error) => {
                 let reason = format!("cannot start: {error}");
-                return End::Exited { reason, success: false, healthy_for: Duration::ZERO };
+                return Exit::Unexpected { reason, success: false, healthy_for: Duration::ZERO };
             }
         };
-        self.report(Change::Started { pid: running.pid }).await;
+        self.report(Change::Started { pid: process.pid }).await;
         let mut health = HealthMonitor::new(&self.unit, self.client_certs.clone());
         let status = loop {
             tokio::select! {
-                status = running.ended() => break status,
+                status = process.wait() => break status,
                 change = health.change() => self.report(change).await,
                 () = stop_requested(&mut self.stop, StopMode::Graceful) => {
-                    return self.stop_process(running).await;
+                    return self.stop_process(process).await;
                 }
             }
         };
-        running.drain_output().await;
+        process.drain_output().await;
         let success = status.as_ref().is_ok_and(ExitStatus::success);
         let mut reason = describe(status);
         if let Some(errors) = self.sink.take_errors().filter(|_| !success) {
             reason = format!("{reason}: {errors}");
         }
-        End::Exited { reason, success, healthy_for: health.healthy_for() }
+        Exit::Unexpected { reason, success, healthy_for: health.healthy_for() }
     }
 
     /// Asks the process to stop, and kills it if necessary.
-    async fn stop_process(&mut self, mut running: Process) -> End {
-        running.terminate();
+    async fn stop_process(&mut self, mut process: Process) -> Exit {
+        process.terminate();
         let grace = self.unit.stop_grace_period;
         let killed = tokio::select! {
-            ended = timeout(grace, running.ended()) => ended.is_err(),
+            ended = timeout(grace, process.wait()) => ended.is_err(),
             () = stop_requested(&mut self.stop, StopMode::Kill) => true,
         };
         if killed {
-            running.kill();
-            // This always ends the process.
-            let _ = running.ended().await;
+            process.kill();
+            // A killed process always exits.
+            let _ = process.wait().await;
         }
-        running.drain_output().await;
-        End::Requested { killed }
+        process.drain_output().await;
+        Exit::Requested { killed }
     }
 }
 
-/// Waits for a request to stop in this way or a more urgent one.
+/// Waits for a stop request that is `at_least` this urgent.
 async fn stop_requested(stop: &mut watch::Receiver<StopMode>, at_least: StopMode) {
-    // An error means that the supervisor has ended.
+    // An error means that the supervisor has exited.
     let _ = stop.wait_for(|stop| *stop >= at_least).await;
 }
 
@@ -226,17 +226,17 @@ struct HealthMonitor<'a> {
     unit: &'a Unit,
     client_certs: Option<PathBuf>,
     started: Instant,
-    healthy: Option<Instant>,
+    healthy_since: Option<Instant>,
     /// Whether it has ever been healthy.
     was_healthy: bool,
     /// Consecutive failed checks.
-    failed: u32,
+    failures: u32,
 }
 
 impl<'a> HealthMonitor<'a> {
     fn new(unit: &'a Unit, client_certs: Option<PathBuf>) -> Self {
         let started = Instant::now();
-        Self { unit, client_certs, started, healthy: None, was_healthy: false, failed: 0 }
+        Self { unit, client_certs, started, healthy_since: None, was_healthy: false, failures: 0 }
     }
 
     /// Waits until the health changes. It is cancel safe.
@@ -247,9 +247,9 @@ impl<'a> HealthMonitor<'a> {
             let status = check(unit.address, certs, &unit.health_service, CHECK_TIMEOUT).await;
             let reason = match status {
                 Ok(Status::Serving) => {
-                    self.failed = 0;
-                    if self.healthy.is_none() {
-                        self.healthy = Some(Instant::now());
+                    self.failures = 0;
+                    if self.healthy_since.is_none() {
+                        self.healthy_since = Some(Instant::now());
                         self.was_healthy = true;
                         return Change::Healthy;
                     }
@@ -258,9 +258,9 @@ impl<'a> HealthMonitor<'a> {
                 Ok(Status::NotServing) => "it reports that it is not serving".to_owned(),
                 Err(error) => format!("{error:#}"),
             };
-            self.failed = self.failed.saturating_add(1);
-            if self.healthy.is_some() && self.failed >= self.unit.health_retries {
-                self.healthy = None;
+            self.failures = self.failures.saturating_add(1);
+            if self.healthy_since.is_some() && self.failures >= self.unit.health_retries {
+                self.healthy_since = None;
                 return Change::Unhealthy { reason };
             }
         }
@@ -278,7 +278,7 @@ impl<'a> HealthMonitor<'a> {
     }
 
     fn healthy_for(&self) -> Duration {
-        self.healthy.map_or(Duration::ZERO, |since| since.elapsed())
+        self.healthy_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 }
 

@@ -57,11 +57,11 @@ pub(crate) enum Phase {
     /// It is running but has not been healthy yet.
     Starting,
     Healthy,
-    /// It was healthy before.
+    /// It fails its health checks after having been healthy.
     Unhealthy,
-    /// It ended and will be restarted.
+    /// It exited and will be restarted.
     Restarting,
-    /// It ended successfully and is not restarted.
+    /// It exited successfully and is not restarted.
     Finished,
     /// It failed and is not restarted.
     Failed,
@@ -78,7 +78,7 @@ impl Phase {
         matches!(self, Self::Starting | Self::Healthy | Self::Unhealthy)
     }
 
-    /// Whether it has ended and is not restarted automatically.
+    /// Whether it has exited and is not restarted automatically.
     pub(crate) fn is_over(self) -> bool {
         matches!(self, Self::Finished | Self::Failed | Self::Stopped)
     }
@@ -87,7 +87,7 @@ impl Phase {
 impl State {
     /// Returns the services with this role, sorted by id, except finished ones.
     pub(crate) fn nodes(&self, role: &str) -> Vec<Node> {
-        let ours = |service: &&ServiceState| {
+        let is_node = |service: &&ServiceState| {
             service.state != Phase::Finished && has_role(&service.role, role)
         };
         let node = |service: &ServiceState| Node {
@@ -95,7 +95,7 @@ impl State {
             service: service.service.clone(),
             address: service.address.to_string(),
         };
-        let mut all: Vec<_> = self.services.iter().filter(ours).map(node).collect();
+        let mut all: Vec<_> = self.services.iter().filter(is_node).map(node).collect();
         all.sort();
         all
     }
@@ -128,8 +128,8 @@ impl StateDirectory {
     }
 
     /// The state directory inside this directory.
-    pub(crate) fn within(home: &Path) -> Self {
-        Self(home.join(STATE_DIRECTORY))
+    pub(crate) fn within(parent: &Path) -> Self {
+        Self(parent.join(STATE_DIRECTORY))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -163,7 +163,7 @@ impl StateDirectory {
 
     /// Locks the directory and writes this process id beside the lock. Fails if another supervisor
     /// is running. The operating system releases the lock when the file is closed or the process
-    /// ends.
+    /// exits.
     pub(crate) async fn lock(&self) -> Result<File> {
         let path = self.0.join(LOCK_FILE);
         let open =
@@ -188,19 +188,19 @@ impl StateDirectory {
     }
 
     fn describe_holder(&self) -> String {
-        let who = self.holder().ok().flatten().map_or_else(String::new, |pid| format!(" {pid}"));
+        let pid = self.holder().ok().flatten().map_or_else(String::new, |pid| format!(" {pid}"));
         let profiles = match self.read() {
             Ok(Some(state)) => format!(" ({})", state.profiles.join(", ")),
             _ => String::new(),
         };
         format!(
-            "a topology is already running here: process{who}{profiles}; see `ensemble ps`, or \
+            "a topology is already running here: process{pid}{profiles}; see `ensemble ps`, or \
              stop it with `ensemble down`"
         )
     }
 
     /// Returns the process id of the running supervisor. For a moment after the start, it may be
-    /// missing or that of the last one.
+    /// missing or belong to the previous supervisor.
     pub(crate) fn holder(&self) -> Result<Option<u32>> {
         let path = self.0.join(LOCK_FILE);
         let file = match File::open(&path) {
@@ -218,7 +218,7 @@ impl StateDirectory {
         }
     }
 
-    /// Returns the last state, even if its supervisor has ended.
+    /// Returns the last state, even if its supervisor has exited.
     pub(crate) fn read(&self) -> Result<Option<State>> {
         let path = self.0.join(STATE_FILE);
         let text = match fs::read(&path) {
@@ -240,11 +240,11 @@ impl StateDirectory {
     /// Replaces the state atomically.
     pub(crate) fn write(&self, state: &State) -> Result<()> {
         let path = self.0.join(STATE_FILE);
-        let beside = path.with_extension("json.new");
+        let temporary = path.with_extension("json.new");
         let mut text = serde_json::to_string_pretty(state)?;
         text.push('\n');
-        fs::write(&beside, text)
-            .and_then(|()| replace_file(&beside, &path))
+        fs::write(&temporary, text)
+            .and_then(|()| replace_file(&temporary, &path))
             .with_context(|| format!("cannot write {}", path.display()))
     }
 

@@ -8,7 +8,7 @@ use crate::supervisor::state::{ServiceState, State, StateDirectory};
 use crate::terminal::time::short;
 
 /// Formats the message for healthy services: their addresses, and commands to try next.
-pub(crate) fn summary(state: &State, took: Duration, directory: &StateDirectory) -> String {
+pub(crate) fn summary(state: &State, elapsed: Duration, directory: &StateDirectory) -> String {
     let mut table = Table::new(["SERVICE", "ROLE", "ADDRESS", "PID"]);
     for ServiceState { service, role, address, pid, .. } in &state.services {
         let pid = pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
@@ -19,10 +19,10 @@ pub(crate) fn summary(state: &State, took: Duration, directory: &StateDirectory)
         count => format!("{count} services are"),
     };
     let profiles = state.profiles.join(", ");
-    let what = if profiles.is_empty() { profiles } else { format!("{profiles}: ") };
-    let headline = format!("{what}{services} healthy after {}", short(took));
+    let prefix = if profiles.is_empty() { profiles } else { format!("{profiles}: ") };
+    let headline = format!("{prefix}{services} healthy after {}", short(elapsed));
     let headline = paint(Colour::Green, headline);
-    let page = page(state)
+    let page = console_url(state)
         .map_or_else(String::new, |page| format!("Console: {}\n", paint(Colour::Green, page)));
     let warnings = state.services.iter().flat_map(|service| &service.warnings);
     let warnings: String = warnings.map(|warning| paint(Colour::Yellow, warning) + "\n").collect();
@@ -33,7 +33,7 @@ pub(crate) fn summary(state: &State, took: Duration, directory: &StateDirectory)
 }
 
 /// Returns the URL of the console.
-fn page(state: &State) -> Option<String> {
+fn console_url(state: &State) -> Option<String> {
     let console = state.services.iter().find(|service| service.role == "console")?;
     let scheme = if state.client_certs.is_some() { "https" } else { "http" };
     Some(format!("{scheme}://{}/", console.address))

@@ -23,7 +23,7 @@ impl Palette {
     /// Enables colours if standard output is a terminal and `NO_COLOR` is not set.
     pub(crate) fn of_stdout(environment: &Environment) -> Self {
         let is_disabled = environment.get("NO_COLOR").is_some_and(|value| !value.is_empty());
-        // Needed on Windows alone.
+        // Only Windows needs this.
         let _ = enable_ansi_colors();
         Self { has_colours: std::io::stdout().is_terminal() && !is_disabled }
     }

@@ -2,7 +2,7 @@
 
 use strsim::levenshtein;
 
-/// Returns the end of an error about an unknown name: the nearest candidate, or all of them.
+/// Returns the hint for an error about an unknown name: the nearest candidate, or all of them.
 pub(crate) fn suggestion<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
     let candidates: Vec<&str> = candidates.into_iter().collect();
     match nearest(word, &candidates) {

@@ -11,10 +11,10 @@ pub(crate) fn rfc3339(unix_ms: u64) -> String {
 }
 
 /// Formats a duration, such as `340 ms`, `12 s`, `3 min`, `5 h` or `2 d`.
-pub(crate) fn short(length: Duration) -> String {
-    let seconds = length.as_secs();
+pub(crate) fn short(duration: Duration) -> String {
+    let seconds = duration.as_secs();
     match seconds {
-        0 => format!("{} ms", length.as_millis()),
+        0 => format!("{} ms", duration.as_millis()),
         1..120 => format!("{seconds} s"),
         120..7_200 => format!("{} min", seconds / 60),
         7_200..172_800 => format!("{} h", seconds / 3_600),

@@ -116,7 +116,7 @@ fn option_that_a_command_ignores_is_an_error() {
 }
 
 #[test]
-fn output_that_is_cut_short_is_no_success() {
+fn closed_pipe_and_ctrl_c_exit_with_an_error_code() {
     let sandbox = Sandbox::new();
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
@@ -138,7 +138,7 @@ fn output_that_is_cut_short_is_no_success() {
 }
 
 #[test]
-fn dotenv_counts_without_a_compose_file() {
+fn dotenv_is_read_without_a_compose_file() {
     let sandbox = Sandbox::empty();
     for (line, expected) in [
         ("RAFT_HEARTBEAT_MS=soon", "RAFT_HEARTBEAT_MS=soon"),

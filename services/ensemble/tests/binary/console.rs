@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::sandbox::{SERVICES, Sandbox, eventually, send};
 
-/// The timeout of a response. Only a failure takes so long.
+/// The timeout of a response. Only a failing test reaches it.
 const TIMEOUT: Duration = Duration::from_secs(240);
 /// The most concurrent viewers.
 const VIEWERS: usize = 2_048;
@@ -107,7 +107,7 @@ impl Console {
     /// Opens the event stream. The first event is a snapshot.
     fn events(&self) -> impl Iterator<Item = Value> {
         let lines = BufReader::new(self.send("GET", "/events", "", "")).lines();
-        // Comments keep the connection alive, so no read times out.
+        // `alive` events keep the connection open, so no read times out.
         let opened = Instant::now();
         let lines = lines.inspect(move |_| assert!(opened.elapsed() < TIMEOUT, "no such event"));
         let parse = |data: &str| serde_json::from_str::<Value>(data).expect("JSON");
@@ -138,7 +138,7 @@ impl Console {
     }
 }
 
-/// The console has the log of A, which has lost its connection to B.
+/// Asserts that A's log shows the lost connection to B, and that the log filters work.
 fn assert_has_log(console: &Console) {
     let log = eventually("the event is in the log", || {
         let (status, log) = console.get("/logs?node=overlay/A&level=info");
@@ -217,21 +217,21 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         let login = json!({ "token": "x".repeat(length) }).to_string();
         assert_eq!(console.request("POST", "/login", json_body, &login).0, expected);
     }
-    let right = json!({ "token": token }).to_string();
-    let (status, head, _) = console.request("POST", "/login", json_body, &right);
+    let login = json!({ "token": token }).to_string();
+    let (status, head, _) = console.request("POST", "/login", json_body, &login);
     assert_eq!(status, 200, "{head}");
     let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
     let cookie = cookie.expect("a cookie");
     assert!(cookie.contains("httponly") && cookie.contains("samesite=strict"), "{cookie}");
     let value = cookie.split(';').next().expect("its value");
-    let with = format!("{json_body}cookie: {value}\r\n");
+    let session_headers = format!("{json_body}cookie: {value}\r\n");
     let request = |path: &str, headers: &str, body: &str| {
         let (status, _, response) =
-            console.request("POST", path, &format!("{with}{headers}"), body);
+            console.request("POST", path, &format!("{session_headers}{headers}"), body);
         (status, response)
     };
     eventually("the console knows A", || {
-        let (status, _, history) = console.request("GET", "/history", &with, "");
+        let (status, _, history) = console.request("GET", "/history", &session_headers, "");
         (status == 200 && history.contains("overlay/A")).then_some(())
     });
     let crash_a = json!({ "node": "overlay/A", "fault": "crash" }).to_string();
@@ -261,7 +261,7 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         ("/logs?node=overlay/A&after=soon", 400, "after"),
         ("/logs", 400, "node"),
     ] {
-        let (status, _, response) = console.request("GET", path, &with, "");
+        let (status, _, response) = console.request("GET", path, &session_headers, "");
         assert!(status == expected && response.contains(words), "{path}: {status} {response}");
     }
     let plain = console.request("POST", "/faults", &format!("cookie: {value}\r\n"), &crash_a);
@@ -269,7 +269,7 @@ fn console_rejects_malformed_and_unauthorised_requests() {
 }
 
 #[test]
-fn grpc_rejects_requests_of_browsers() {
+fn grpc_rejects_requests_from_browsers() {
     let mut sandbox = Sandbox::new();
     sandbox.up(&[]);
     let methods = [
@@ -339,7 +339,7 @@ fn browsers_without_certificate_reach_only_the_page() {
     sandbox.up(&["--tls"]);
     sandbox.wait_for_output(&format!("Console: https://127.0.0.1:{}/", sandbox.console[0]));
     let console = Console { tls: Some(browser(&sandbox)), ..Console::of(&sandbox) };
-    // The console would lend its certificate to every visitor, so it demands a login.
+    // The console would use its certificate for every visitor, so it requires a login.
     assert_eq!(console.get("/events").0, 401);
     let log = sandbox.succeed(&["logs", "console"]);
     let token = &log.split_once("#token=").expect("a link with the token").1[..32];

@@ -14,13 +14,13 @@ use crate::sandbox::{Sandbox, send};
 #[test]
 fn every_system_passes_its_fault_test() {
     let next = AtomicUsize::new(0);
-    let test_the_rest = || {
+    let test_remaining = || {
         while let Some(workload) = catalog::WORKLOADS.get(next.fetch_add(1, Ordering::Relaxed)) {
             assert_passes(workload.system);
         }
     };
     // Three at once, because they mostly wait.
-    thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(test_the_rest)));
+    thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(test_remaining)));
 }
 
 fn assert_passes(system: &str) {

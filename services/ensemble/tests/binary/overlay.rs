@@ -14,7 +14,7 @@ fn start() -> Sandbox {
     start_in(Sandbox::new())
 }
 
-/// The same with processes that stay connected when the machine pauses.
+/// Like [`start`], but the processes stay connected when the machine pauses.
 fn start_with_long_timeouts() -> Sandbox {
     let mut sandbox = Sandbox::new();
     sandbox.variables.push(("OVERLAY_FAILURE_TIMEOUT_MS".into(), "60000".into()));
@@ -67,13 +67,13 @@ fn suspended_process_is_reported_as_missing() {
     let worker = sandbox.pids()["overlay-f"];
     send(worker, Signal::STOP);
     let output = sandbox.run(&["overlay", "forward", "--timeout", "30", "hello"]);
-    let checked = sandbox.run(&["overlay", "status"]);
+    let status = sandbox.run(&["overlay", "status"]);
     send(worker, Signal::CONT);
     assert_eq!(output.status.code(), Some(3));
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(error.contains("missing: F ("), "{error}");
-    assert_eq!(checked.status.code(), Some(1));
-    let table = String::from_utf8_lossy(&checked.stdout).into_owned();
+    assert_eq!(status.status.code(), Some(1));
+    let table = String::from_utf8_lossy(&status.stdout).into_owned();
     assert!(table.contains("unreachable"), "{table}");
 }
 

@@ -1,4 +1,4 @@
-//! The life of a topology: it starts, restarts failed services, and stops without leftovers.
+//! The lifecycle of a topology: it starts, restarts failed services, and stops without leftovers.
 
 use std::fs;
 use std::net::TcpListener;
@@ -40,7 +40,7 @@ fn ctrl_c_stops_all_services() {
 }
 
 #[test]
-fn services_end_with_a_killed_supervisor_and_up_waits_for_them() {
+fn services_exit_with_a_killed_supervisor_and_up_waits_for_them() {
     let mut sandbox = Sandbox::new();
     let supervisor = sandbox.up(&[]);
     let before = sandbox.pids();
@@ -179,14 +179,14 @@ fn followed_logs_show_new_lines() {
     let mut sandbox = Sandbox::new();
     sandbox.up(&[]);
     let mut command = sandbox.command(&["logs", "ensemble", "--follow"]);
-    let mut following = command.stdout(std::process::Stdio::piped()).spawn().expect("started");
-    let lines = BufReader::new(following.stdout.take().expect("piped")).lines();
+    let mut follower = command.stdout(std::process::Stdio::piped()).spawn().expect("started");
+    let lines = BufReader::new(follower.stdout.take().expect("piped")).lines();
     let mut lines = lines.map(|line| line.expect("text"));
     lines.find(|line| line.contains("all services are healthy")).expect("an existing line");
     send(sandbox.pids()["overlay-a"], Signal::KILL);
     lines.find(|line| line.contains("overlay-a was killed")).expect("a new line");
-    following.kill().expect("stopped");
-    following.wait().expect("stopped");
+    follower.kill().expect("stopped");
+    follower.wait().expect("stopped");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What scripts rely on in the commands of a system, tested with Raft.
+//! The behaviour of commands that scripts rely on, tested with Raft.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -72,7 +72,7 @@ fn ctrl_c_ends_a_watch_with_success() {
 #[test]
 fn shell_runs_the_commands_of_the_legacy_client() {
     let mut sandbox = Sandbox::new();
-    // These commands are not repeated when a busy machine delays the heartbeats of the leader.
+    // These commands are not retried, so a busy machine must not cause an election.
     sandbox.variables.push(("RAFT_ELECTION_MIN_MS".into(), "4000".into()));
     sandbox.variables.push(("RAFT_ELECTION_MAX_MS".into(), "5000".into()));
     let sandbox = start_in(sandbox);
@@ -112,13 +112,13 @@ fn get(address: &str, path: &str) -> String {
 fn node_without_a_leader_is_not_healthy() {
     let sandbox = start();
     let address = sandbox.service("raft-1")["address"].as_str().expect("text").to_owned();
-    let has = |path, status: &str| get(&address, path).split(' ').nth(1) == Some(status);
-    eventually("200", || has("/health", "200").then_some(()));
+    let responds = |path, status: &str| get(&address, path).split(' ').nth(1) == Some(status);
+    eventually("200", || responds("/health", "200").then_some(()));
     for path in ["/", "/healthz", "/health/x", "/no.Such/Method"] {
-        assert!(has(path, "404"), "{path}: {}", get(&address, path));
+        assert!(responds(path, "404"), "{path}: {}", get(&address, path));
     }
     sandbox.succeed(&["stop", "raft-2", "raft-3", "raft-4", "raft-5"]);
-    eventually("503", || has("/health", "503").then_some(()));
+    eventually("503", || responds("/health", "503").then_some(()));
     sandbox.fail(&["health", "raft-1"], 1);
 }
 

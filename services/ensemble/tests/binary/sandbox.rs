@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use testing::process::is_free;
 
-/// The timeout of every wait. Only a failure takes so long.
+/// The timeout of every wait. Only a failing test reaches it.
 const DEADLINE: Duration = Duration::from_secs(240);
 /// The services of the overlay.
 pub(crate) const SERVICES: [&str; 6] =
@@ -58,8 +58,8 @@ pub(crate) fn send(pid: u32, signal: Signal) {
     kill_process(pid, signal).expect("a child process");
 }
 
-/// Returns free ports below the ephemeral range, and below those that `ensemble test` takes, which
-/// another test may run. Each is returned once.
+/// Returns free ports below the ephemeral range, and below those of `ensemble test`, which another
+/// test may be running. Each port is returned once.
 pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let start = std::process::id() * 61;
@@ -178,9 +178,9 @@ impl Sandbox {
     pub(crate) fn wait_until_healthy(&mut self) {
         eventually("all services are healthy", || {
             if let Some(child) = self.children.last_mut() {
-                let ended = child.try_wait().expect("a child process");
+                let status = child.try_wait().expect("a child process");
                 let output = fs::read_to_string(self.directory.path().join("output"));
-                assert!(ended.is_none(), "{ended:?}: {output:?}");
+                assert!(status.is_none(), "{status:?}: {output:?}");
             }
             let ps = self.ps();
             let services = ps["services"].as_array()?;

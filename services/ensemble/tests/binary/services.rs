@@ -84,8 +84,8 @@ fn up_adds_services_to_a_running_topology() {
     eventually("all processes have stopped", || {
         (!pids.values().any(|pid| is_alive(*pid))).then_some(())
     });
-    let left = fs::read_dir(sandbox.path().join("ensemble")).expect("the registry").count();
-    assert_eq!(left, 0, "no topology is registered");
+    let registered = fs::read_dir(sandbox.path().join("ensemble")).expect("the registry").count();
+    assert_eq!(registered, 0, "no topology is registered");
 }
 
 #[test]

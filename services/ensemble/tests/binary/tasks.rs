@@ -1,4 +1,4 @@
-//! What the job runner needs of this binary: its allocator, its terminal, and its settings.
+//! The parts of the task system that depend on this binary's allocator, terminal and settings.
 
 use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -23,7 +23,7 @@ fn sandbox() -> (Sandbox, u16) {
 }
 
 #[test]
-fn token_that_is_set_counts_for_clients_and_the_console() {
+fn configured_token_is_required_by_clients_and_the_console() {
     let (mut sandbox, _) = sandbox();
     assert_eq!(sandbox.succeed(&["up", "tasks", "--detach"]).matches(WARNING).count(), 1);
     sandbox.variables.push(("TASKS_TOKEN".into(), "a secret token".into()));

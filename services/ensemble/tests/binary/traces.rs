@@ -56,7 +56,7 @@ fn write_in_the_console_creates_one_trace() {
     assert!(root["parent_id"].is_null() && root["error"].is_null(), "{root}");
     let (commit, request) = committed_put(&spans).expect("a request and its commit");
     assert_eq!((&request["parent_id"], &request["node"]), (&root["span_id"], &commit["node"]));
-    // All processes have the same clock, so the call lies within the command.
+    // All processes have the same clock, so the request lies within the command.
     let times = |span: &Value| {
         let start = span["start"].as_f64().expect("a time");
         (start, start + span["duration_us"].as_f64().expect("a time") / 1e3)
@@ -112,8 +112,8 @@ fn another_collector_receives_every_span_once() {
     // Duplicates of the first trace would arrive before the end of the others.
     let [first, ..] = [forward(), forward(), forward()];
     let spans = collector.trace(&first);
-    let different: BTreeSet<_> = spans.iter().map(|span| &span.id).collect();
-    assert_eq!(different.len(), spans.len(), "{spans:#?}");
+    let ids: BTreeSet<_> = spans.iter().map(|span| &span.id).collect();
+    assert_eq!(ids.len(), spans.len(), "{spans:#?}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Checks layout, contrast and accessible names of every view, on several screens, in light and
-//! dark mode. Saves screenshots if it is chosen by name, because they take longer than the checks.
+//! dark mode. Saves screenshots only if the scenario is selected by name, because they are slow.
 
 use std::fmt::Write as _;
 

@@ -97,8 +97,8 @@ impl Page {
         if status == 200 {
             return Ok(value.clone());
         }
-        let of = |name: &str| value[name].as_str().unwrap_or_default().to_owned();
-        Err(CommandError { code: of("error"), message: of("message") })
+        let field = |name: &str| value[name].as_str().unwrap_or_default().to_owned();
+        Err(CommandError { code: field("error"), message: field("message") })
     }
 
     /// Sends a command that must succeed.

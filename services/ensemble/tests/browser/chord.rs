@@ -25,7 +25,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.expect_text("#chord-circle", "2⁶⁴ ids");
     let ids = check_ids(cluster, page);
     run_commands(cluster, page);
-    fingers(page, &ids);
+    check_fingers(page, &ids);
 }
 
 /// Checks that the page shows the same ids as the command line, and returns them.
@@ -58,7 +58,7 @@ fn run_commands(cluster: &Cluster, page: &Page) {
     page.expect("#chord-circle .key-marker");
     page.expect_text("#chord-feed", "find Minsk");
     // At least one of several keys is more than one hop away.
-    let far =
+    let needed_hop =
         ["Riga", "Oslo", "Lima", "Bern", "Kyiv", "Doha", "Cairo", "Accra"].iter().any(|key| {
             page.command(&format!("chord locate --path --key {key}"), &format!("key {key}"));
             page.wait_until(
@@ -71,13 +71,13 @@ fn run_commands(cluster: &Cluster, page: &Page) {
             );
             page.count("#chord-circle .hop") > 0
         });
-    assert!(far, "no lookup needed a hop");
+    assert!(needed_hop, "no lookup needed a hop");
     page.command("chord remove Minsk", "True, Minsk is removed");
     page.command("chord find Minsk", "False, Minsk does not exist");
 }
 
 /// The fingers of the selected node point to nodes of the ring.
-fn fingers(page: &Page, ids: &BTreeSet<String>) {
+fn check_fingers(page: &Page, ids: &BTreeSet<String>) {
     page.run("scrollTo(0, 0);", &[]);
     page.click("#chord-table tr:first-child button");
     page.expect("#panel");

@@ -82,8 +82,9 @@ impl Cluster {
 
     /// The value of `CONSOLE_NODES` for the services with this prefix.
     pub(crate) fn nodes(&self, prefix: &str) -> String {
-        let of = self.service_ports.iter().filter(|(service, _)| service.starts_with(prefix));
-        of.map(|(service, port)| format!("{service}=127.0.0.1:{port}"))
+        let matching = self.service_ports.iter().filter(|(service, _)| service.starts_with(prefix));
+        matching
+            .map(|(service, port)| format!("{service}=127.0.0.1:{port}"))
             .collect::<Vec<_>>()
             .join(",")
     }
@@ -124,8 +125,8 @@ impl Cluster {
 
     /// The addresses of the services with this prefix, for `--endpoints`.
     pub(crate) fn endpoints(&self, prefix: &str) -> String {
-        let of = self.service_ports.iter().filter(|(service, _)| service.starts_with(prefix));
-        of.map(|(_, port)| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
+        let matching = self.service_ports.iter().filter(|(service, _)| service.starts_with(prefix));
+        matching.map(|(_, port)| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
     }
 }
 

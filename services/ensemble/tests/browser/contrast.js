@@ -1,6 +1,6 @@
 // A function body that runs in the page: returns the texts whose contrast is too low.
 const MIN_CONTRAST = 4.5;
-const numbers = (colour) => {
+const rgba = (colour) => {
   const [a, b, c, alpha = 1] = (colour.match(/-?[\d.]+(e-?\d+)?/g) ?? []).map(Number);
   return colour.startsWith("color(") ? [a * 255, b * 255, c * 255, alpha] : [a, b, c, alpha];
 };
@@ -8,7 +8,7 @@ const over = (above, below) => {
   const [a, b] = [above[3], below];
   return [0, 1, 2].map((at) => above[at] * a + b[at] * (1 - a)).concat(1);
 };
-const light = (colour) => {
+const luminance = (colour) => {
   const [r, g, b] = colour.slice(0, 3).map((part) => {
     const value = part / 255;
     return value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4;
@@ -16,12 +16,12 @@ const light = (colour) => {
   return 0.2126 * r + 0.7152 * g + 0.0722 * b;
 };
 const contrast = (one, other) => {
-  const [a, b] = [light(one), light(other)].sort((x, y) => y - x);
+  const [a, b] = [luminance(one), luminance(other)].sort((x, y) => y - x);
   return (a + 0.05) / (b + 0.05);
 };
-const above = (element) => (element ? [element, ...above(element.parentElement)] : []);
-const ground = (element, text) => {
-  let stack = above(element);
+const ancestors = (element) => (element ? [element, ...ancestors(element.parentElement)] : []);
+const background = (element, text) => {
+  let stack = ancestors(element);
   if (text) {
     // The element behind a text need not be its parent.
     const range = document.createRange();
@@ -32,7 +32,7 @@ const ground = (element, text) => {
   }
   const layers = [];
   for (const at of stack) {
-    const colour = numbers(getComputedStyle(at).backgroundColor);
+    const colour = rgba(getComputedStyle(at).backgroundColor);
     if (colour[3] > 0) layers.push(colour);
     if (colour[3] === 1) break;
   }
@@ -44,9 +44,9 @@ const shape = (text) => {
   for (const each of stack) {
     if (!["rect", "circle", "path"].includes(each.tagName) || !each.closest("svg.picture")) continue;
     const fill = getComputedStyle(each).fill;
-    if (fill !== "none" && numbers(fill)[3] === 1) return numbers(fill);
+    if (fill !== "none" && rgba(fill)[3] === 1) return rgba(fill);
   }
-  return ground(text.closest("svg").parentElement);
+  return background(text.closest("svg").parentElement);
 };
 const opacity = (element) => {
   let product = 1;
@@ -66,9 +66,9 @@ while (walker.nextNode()) {
   const drawn = element.closest("svg") !== null;
   element.scrollIntoView({ block: "center", behavior: "instant" });
   const style = getComputedStyle(element);
-  const behind = drawn ? shape(element) : ground(element, text);
-  const own = numbers(drawn ? style.fill : style.color);
-  const ink = over([...own.slice(0, 3), own[3] * opacity(element)], behind);
+  const behind = drawn ? shape(element) : background(element, text);
+  const foreground = rgba(drawn ? style.fill : style.color);
+  const ink = over([...foreground.slice(0, 3), foreground[3] * opacity(element)], behind);
   const ratio = contrast(ink, behind);
   if (ratio < MIN_CONTRAST) {
     const name = element.getAttribute("class") ?? element.closest("[class]")?.className;

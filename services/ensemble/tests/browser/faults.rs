@@ -8,7 +8,7 @@ use crate::sandbox::eventually;
 
 /// Injects and heals faults in the overview.
 pub(crate) fn test_fault_menu(cluster: &Cluster, page: &Page) {
-    menu(page);
+    open_menu(page);
     partition(cluster, page);
     delay_and_drop(page);
     crash(cluster, page);
@@ -31,16 +31,16 @@ fn focus(page: &Page) -> String {
 
 /// Presses a key until this element has the focus.
 fn move_focus(page: &Page, key: &str, to: &str) {
-    let mut passed = Vec::new();
+    let mut visited = Vec::new();
     while focus(page) != to {
-        passed.push(focus(page));
-        assert!(passed.len() < 60, "{to} is not reached: {passed:?}");
+        visited.push(focus(page));
+        assert!(visited.len() < 60, "{to} is not reached: {visited:?}");
         page.press(key);
     }
 }
 
 /// Moves the focus from the top of the page to the menu of B.
-fn menu(page: &Page) {
+fn open_menu(page: &Page) {
     page.press(keys::TAB);
     expect_focus(page, "skip");
     page.press(keys::ENTER);

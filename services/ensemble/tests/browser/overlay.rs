@@ -121,14 +121,14 @@ fn traces(page: &Page) {
     page.expect_text("#span-detail", "overlay-team-leader");
     page.click("#trace-export");
     let (_, trace) = page.downloaded("trace-");
-    assert_eq!(spans(&trace), 7, "{trace}");
+    assert_eq!(count_spans(&trace), 7, "{trace}");
     page.click("a[href='#/traces']");
     page.click("#traces-export");
     let (_, all) = page.downloaded("traces");
-    assert!(spans(&all) > 7, "{all}");
+    assert!(count_spans(&all) > 7, "{all}");
     // The page waits for a trace that has not arrived yet.
-    let none = "0123456789abcdef0123456789abcdef";
-    page.run("location.hash = `#/traces/${arguments[0]}`;", &[json!(none)]);
+    let unknown_id = "0123456789abcdef0123456789abcdef";
+    page.run("location.hash = `#/traces/${arguments[0]}`;", &[json!(unknown_id)]);
     page.expect_text("#trace-lead", "Waiting for its spans");
     assert_eq!(
         page.count("main .axis span, #trace-lead ~ .row .legend li"),
@@ -148,7 +148,7 @@ fn traces(page: &Page) {
     page.expect_text("#traces-empty", "No trace matches");
 }
 
-fn spans(text: &str) -> usize {
+fn count_spans(text: &str) -> usize {
     let file: Value = serde_json::from_str(text).expect("JSON");
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let resources = list(&file["resourceSpans"]);

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 pub(crate) use crate::browser::Page;
 use crate::sandbox::eventually;
 
-/// The timeout of each check, in milliseconds. Only a failure takes so long.
+/// The timeout of each check, in milliseconds. Only a failing test reaches it.
 const TIMEOUT_MS: u64 = 240_000;
 /// Polls a condition inside the page, which is cheaper than polling through WebDriver.
 const WAIT_UNTIL: &str = "
@@ -229,12 +229,12 @@ impl Page {
 
     /// Panics with the text of the page, the errors of the browser and a screenshot.
     #[track_caller]
-    fn fail(&self, why: &str) -> ! {
+    fn fail(&self, reason: &str) -> ! {
         let shown = self.run("return `${location.hash}\\n${document.body.innerText}`;", &[]);
         let shown = shown.as_str().unwrap_or_default().chars().take(3_000).collect::<String>();
         let errors = self.take_errors();
         let path = self.screenshot(&format!("failure-{}", std::process::id()));
-        panic!("{why}\n{errors:#?}\n{shown}\nscreenshot: {}", path.display());
+        panic!("{reason}\n{errors:#?}\n{shown}\nscreenshot: {}", path.display());
     }
 
     /// Fails if the browser has logged errors that are not allowed.

@@ -22,9 +22,9 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
         &[],
     );
     run_commands(cluster, page);
-    let after = suspend_leader(page);
-    replay(page, &after);
-    save_and_open(page, &after);
+    let new_leader = suspend_leader(page);
+    replay(page, &new_leader);
+    save_and_open(page, &new_leader);
 }
 
 fn run_commands(cluster: &Cluster, page: &Page) {
@@ -71,7 +71,7 @@ fn suspend_leader(page: &Page) -> String {
     page.expect_text("#fault-list", "suspended");
     page.expect(&format!("{glyph}[data-faulty] .glyph-mark"));
     page.expect_text(&format!("{glyph} .glyph-fault"), "suspended");
-    let after = page.wait_until(
+    let new_leader = page.wait_until(
         "there is another leader",
         &format!("const leader = {LEADER}; return leader && leader !== arguments[0] ? leader : 0;"),
         &[json!(before)],
@@ -97,28 +97,28 @@ fn suspend_leader(page: &Page) -> String {
         "return document.querySelectorAll('#raft-strip .strip-term').length >= 2;",
         &[],
     );
-    after.as_str().expect("a key").to_owned()
+    new_leader.as_str().expect("a key").to_owned()
 }
 
 /// Moves the focused scrubber forward by tenths, until the page shows an earlier leader.
-fn find_earlier_leader(page: &Page, after: &str) {
+fn find_earlier_leader(page: &Page, new_leader: &str) {
     let found = (0..12).any(|_| {
         page.press(keys::PAGE_UP);
         // The page draws the new state in the next frame.
         page.run_frames(2);
         let leader = page.run(&format!("return {LEADER};"), &[]);
-        leader.is_string() && leader != after
+        leader.is_string() && leader != new_leader
     });
-    assert!(found, "there was a leader before {after}");
+    assert!(found, "there was a leader before {new_leader}");
 }
 
-fn replay(page: &Page, after: &str) {
+fn replay(page: &Page, new_leader: &str) {
     page.click("#play");
     page.expect_text("#connection", "Paused");
     page.expect("html[data-connection=past]");
     page.run("document.getElementById('scrubber').focus();", &[]);
     page.press(keys::HOME);
-    find_earlier_leader(page, after);
+    find_earlier_leader(page, new_leader);
     page.expect_text("#moment", "back");
     page.command("raft get colour", "The page shows past data");
     page.choose("#speed", "16");
@@ -129,7 +129,7 @@ fn replay(page: &Page, after: &str) {
             "return {LEADER} === arguments[0] && {};",
             "document.documentElement.dataset.connection === 'past'"
         ),
-        &[json!(after)],
+        &[json!(new_leader)],
     );
     check_playback_speed(page);
     page.click("#go-live");
@@ -157,13 +157,13 @@ fn check_playback_speed(page: &Page) {
     assert!(ahead.as_f64().is_some_and(|ahead| ahead < 2.0), "the playback is {ahead} s ahead");
 }
 
-fn save_and_open(page: &Page, after: &str) {
+fn save_and_open(page: &Page, new_leader: &str) {
     page.click("#save-file");
     let (path, old) = page.downloaded("ensemble-");
     page.upload("#open-file", &path);
     page.expect_text("#connection", "File ensemble-");
     page.run("document.getElementById('scrubber').focus();", &[]);
-    find_earlier_leader(page, after);
+    find_earlier_leader(page, new_leader);
     page.click("#go-live");
     page.expect_text("#connection", "Live");
     let invalid = page.downloads().join("wrong.json");

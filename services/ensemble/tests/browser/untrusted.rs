@@ -40,7 +40,7 @@ fn hostile_history() -> Value {
             "view": view,
         })
     };
-    let endless =
+    let nested =
         json!({ "a": { "a": { "a": { "a": { "a": { "a": { "a": { "a": TEXT } } } } } } } });
     let nodes = json!([
         node(
@@ -71,7 +71,7 @@ fn hostile_history() -> Value {
             json!({ "bits": 160, "node": { "id": 5 },
             "successors": [{ "id": "18446744073709551615" }], "predecessor": { "id": TEXT } })
         ),
-        node(&format!("{TEXT}/z"), TEXT, endless),
+        node(&format!("{TEXT}/z"), TEXT, nested),
         json!({ "key": "raft/null", "view": null, "faults": null, "traffic": [], "name": null }),
         json!(7),
         json!(null),
@@ -80,13 +80,13 @@ fn hostile_history() -> Value {
     let guarantee = json!({ "id": TEXT, "system": TEXT, "title": TEXT, "passed": false, "since": 1,
         "checked": 1e308, "evidence": [TEXT, long, null, 7] });
     let event = json!({ "at": 2, "node": format!("raft/{TEXT}"), "text": TEXT });
-    let act = json!({ "at": 2, "system": "overlay", "text": TEXT, "ok": false, "trace_id": TEXT,
+    let action = json!({ "at": 2, "system": "overlay", "text": TEXT, "ok": false, "trace_id": TEXT,
         "response": { "visits": [{ "process": TEXT, "parent": TEXT }], "path": TEXT } });
     json!({
         "kind": "ensemble-console-history", "version": 3, "from": 1, "to": 3,
         "snapshot": { "at": 1, "nodes": nodes, "guarantees": [guarantee, 7], "spans": TEXT },
         "frames": [{ "at": 2, "nodes": TEXT, "gone": [7, null], "events": [event, 7],
-            "actions": [act, null] }, { "at": 3 }],
+            "actions": [action, null] }, { "at": 3 }],
     })
 }
 
@@ -120,20 +120,20 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
         assert_not_executed(page);
         // The number of glyphs may change while the view is drawn.
         for at in 0.. {
-            let is_there = page.run(
+            let exists = page.run(
                 "const glyph = document.querySelectorAll('main .glyph')[arguments[0]];
                  glyph?.dispatchEvent(new MouseEvent('click', { bubbles: true }));
                  return glyph !== undefined;",
                 &[json!(at)],
             );
-            if is_there != true {
+            if exists != true {
                 break;
             }
             page.expect("#panel");
             page.run_frames(2);
             assert_not_executed(page);
         }
-        let wide = page.run("return document.scrollingElement.scrollWidth <= innerWidth;", &[]);
-        assert_eq!(wide, true, "{view} is wider than the screen");
+        let fits = page.run("return document.scrollingElement.scrollWidth <= innerWidth;", &[]);
+        assert_eq!(fits, true, "{view} is wider than the screen");
     }
 }

@@ -22,7 +22,7 @@ use testing::bench::{self, Options, usage};
 
 const NODES: usize = 5;
 const DEADLINE: Duration = Duration::from_secs(30);
-/// Joining still causes work for this long.
+/// The wait before a measurement, because joining causes background work.
 const WARM_UP: Duration = Duration::from_secs(5);
 
 /// Measure the gossip system
@@ -54,7 +54,7 @@ struct Group {
 }
 
 enum Peer {
-    Ours(Vec<Client>),
+    Native(Vec<Client>),
     Serf { program: PathBuf, first: SocketAddr },
 }
 
@@ -81,13 +81,13 @@ async fn all_see(clients: &[Client], state: MemberState, count: usize) -> anyhow
     Ok(true)
 }
 
-/// How many processes have logged this.
-fn logged(processes: &[Process], text: &str) -> usize {
+/// The number of processes whose log contains `text`.
+fn count_logs_with(processes: &[Process], text: &str) -> usize {
     processes.iter().filter(|process| process.log().contains(text)).count()
 }
 
 impl Group {
-    async fn ours() -> anyhow::Result<Self> {
+    async fn native() -> anyhow::Result<Self> {
         let addresses: [_; NODES] = free_addresses();
         let peers = (1..).zip(&addresses).map(|(id, address)| format!("{id}={address}"));
         let peers = peers.collect::<Vec<_>>().join(",");
@@ -104,7 +104,7 @@ impl Group {
         }
         let joined = async || all_see(&clients, MemberState::Alive, NODES).await;
         until("five members", joined).await?;
-        Ok(Self { processes, peer: Peer::Ours(clients) })
+        Ok(Self { processes, peer: Peer::Native(clients) })
     }
 
     async fn serf(program: &Path) -> anyhow::Result<Self> {
@@ -117,7 +117,7 @@ impl Group {
             command.args([format!("-rpc-addr={rpc}"), format!("-retry-join={}", addresses[0])]);
             processes.push(Process::start(format!("agent {id}"), command)?);
         }
-        let joined = |id| logged(&processes, &format!("EventMemberJoin: n{id} ")) == NODES;
+        let joined = |id| count_logs_with(&processes, &format!("EventMemberJoin: n{id} ")) == NODES;
         until("five agents", async || Ok((0..NODES).all(joined))).await?;
         Ok(Self { processes, peer: Peer::Serf { program: program.to_owned(), first: commands[0] } })
     }
@@ -126,13 +126,14 @@ impl Group {
     async fn spread(&self, number: usize) -> anyhow::Result<f64> {
         let event = format!("event-{number}.");
         let clients = match &self.peer {
-            Peer::Ours(clients) => clients,
+            Peer::Native(clients) => clients,
             Peer::Serf { program, first } => {
                 let mut command = Command::new(program);
                 command.args(["event", &format!("-rpc-addr={first}"), &event]);
                 let _sender = Process::start("serf event", command)?;
-                until("an event", async || Ok(logged(&self.processes, &event) > 0)).await?;
-                let seen = async || Ok(logged(&self.processes, &event) == NODES);
+                until("an event", async || Ok(count_logs_with(&self.processes, &event) > 0))
+                    .await?;
+                let seen = async || Ok(count_logs_with(&self.processes, &event) == NODES);
                 return until("an event everywhere", seen).await;
             }
         };
@@ -155,26 +156,26 @@ impl Group {
         let mut victim = self.processes.pop().expect("five processes");
         victim.kill();
         match &self.peer {
-            Peer::Ours(clients) => {
+            Peer::Native(clients) => {
                 let others = &clients[..NODES - 1];
                 until("failure detection", async || all_see(others, MemberState::Down, 1).await)
                     .await
             }
             Peer::Serf { .. } => {
                 let failed = format!("EventMemberFailed: n{} ", NODES - 1);
-                let known = async || Ok(logged(&self.processes, &failed) == NODES - 1);
+                let known = async || Ok(count_logs_with(&self.processes, &failed) == NODES - 1);
                 until("failure detection", known).await
             }
         }
     }
 }
 
-async fn idle(serf: &Path, length: Duration) -> anyhow::Result<Section> {
+async fn idle(serf: &Path, duration: Duration) -> anyhow::Result<Section> {
     let mut section = Section::new("idle: five members", "Serf, local profile");
     let (mut cpu, mut memory) = (Vec::new(), Vec::new());
-    for group in [Group::ours().await?, Group::serf(serf).await?] {
+    for group in [Group::native().await?, Group::serf(serf).await?] {
         tokio::time::sleep(WARM_UP).await;
-        cpu.push(usage::cpu_percent(&group.processes, length).await?);
+        cpu.push(usage::cpu_percent(&group.processes, duration).await?);
         memory.push(usage::largest_memory(&group.processes)?.resident);
     }
     let figure = Figure::new("CPU time of all five", "% of a core", cpu[0]);
@@ -187,7 +188,7 @@ async fn idle(serf: &Path, length: Duration) -> anyhow::Result<Section> {
 async fn events(serf: &Path, count: usize) -> anyhow::Result<Section> {
     let mut section = Section::new("one event, five members", "Serf, local profile");
     let mut times = Vec::new();
-    for group in [Group::ours().await?, Group::serf(serf).await?] {
+    for group in [Group::native().await?, Group::serf(serf).await?] {
         let mut all = Vec::new();
         for number in 0..count {
             all.push(group.spread(number).await?);
@@ -203,14 +204,14 @@ async fn events(serf: &Path, count: usize) -> anyhow::Result<Section> {
 
 async fn crashes(serf: &Path, count: usize) -> anyhow::Result<Section> {
     let mut section = Section::new("one of five members is killed", "Serf, local profile");
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let (mut native_times, mut serf_times) = (Vec::new(), Vec::new());
     for _ in 0..count {
-        ours.push(Group::ours().await?.kill().await? / 1e3);
-        theirs.push(Group::serf(serf).await?.kill().await? / 1e3);
+        native_times.push(Group::native().await?.kill().await? / 1e3);
+        serf_times.push(Group::serf(serf).await?.kill().await? / 1e3);
     }
     let what = format!("until all others detect it, median of {count}");
-    let figure = Figure::new(what, "s", Spread::of(ours).median);
-    section.add(figure.against(Spread::of(theirs).median).goal(Goal::AtMost(2.0)));
+    let figure = Figure::new(what, "s", Spread::of(native_times).median);
+    section.add(figure.against(Spread::of(serf_times).median).goal(Goal::AtMost(2.0)));
     Ok(section)
 }
 
@@ -261,11 +262,11 @@ fn rounds(runs: u64) -> anyhow::Result<Section> {
 
 fn main() -> ExitCode {
     let Cli { options, serf } = Cli::parse();
-    let (length, count) = if options.quick { (5, 5) } else { (30, 30) };
+    let (idle_seconds, count) = if options.quick { (5, 5) } else { (30, 30) };
     bench::run(options.measure(async |part| {
         let section = match part {
             Part::Rounds => rounds(count as u64),
-            Part::Idle => idle(&serf, Duration::from_secs(length)).await,
+            Part::Idle => idle(&serf, Duration::from_secs(idle_seconds)).await,
             Part::Events => events(&serf, count).await,
             Part::Crashes => crashes(&serf, count.div_ceil(10)).await,
         };

@@ -68,7 +68,7 @@ const LATEST_LIMIT: usize = 5;
 pub struct Config {
     /// A node that receives a duplicate loses interest in the rumor with probability 1/k.
     pub k: NonZeroU32,
-    /// The length of a round: a node forwards each hot rumor once per round.
+    /// The duration of a round: a node forwards each hot rumor once per round.
     pub round: Duration,
 }
 
@@ -153,7 +153,7 @@ pub enum Timer {
 /// A request of a local caller.
 #[derive(Debug)]
 pub enum Request {
-    /// Spreads a text, under a key or not.
+    /// Spreads a text, with an optional key.
     Publish(RequestId, Option<Arc<str>>, Arc<str>),
     /// Spreads a tombstone for a key.
     Delete(RequestId, Arc<str>),
@@ -232,8 +232,8 @@ pub struct Gossip {
     membership: Membership,
     mongering: RumorMongering,
     store: Store,
-    /// The Lamport clock. It begins at the start time of the process, so that a restarted node does
-    /// not repeat its versions.
+    /// The hybrid logical clock. It begins at the start time of the process, so that a restarted
+    /// node does not repeat its versions.
     clock: u64,
 }
 
@@ -326,7 +326,7 @@ impl Gossip {
         if is_new_key && self.store.entries().len() >= MAP_LIMIT {
             return out.notify(Notification::Rejected(request_id, Rejection::MapFull));
         }
-        // The write wins against all that this node has seen, whatever the clocks of the others.
+        // The write must win against every version that this node has seen, despite clock skew.
         let Some(next) = self.clock.checked_add(1) else {
             return out.notify(Notification::Rejected(request_id, Rejection::ClockExhausted));
         };
@@ -402,8 +402,8 @@ impl Gossip {
     fn resolve_difference(&self, other: NodeId, theirs: Vec<Version>, out: &mut Outbox<Self>) {
         let theirs = theirs.into_iter().collect::<BTreeSet<_>>();
         let mine = self.versions().collect::<BTreeSet<_>>();
-        // The newest come first: a batch of old ones may hold only what the receiver has replaced,
-        // and would be sent again for ever.
+        // The newest come first: a batch of old versions may contain only writes that the receiver
+        // has replaced, and would be resent forever.
         let batch = |has: &BTreeSet<Version>, lacks: &BTreeSet<Version>| {
             let missing = has.iter().rev().filter(|version| !lacks.contains(version));
             missing.take(BATCH_LIMIT).copied().collect::<Vec<_>>()

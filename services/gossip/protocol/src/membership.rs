@@ -99,7 +99,7 @@ struct DriverState {
     /// The timers of `foca` have no usable order, so they are numbered.
     timers: BTreeMap<u64, foca::Timer<MemberId>>,
     last_timer: u64,
-    /// `foca` ignores timers with another token than the latest.
+    /// `foca` ignores timers whose token is not the latest.
     token: foca::TimerToken,
     addresses: BTreeMap<NodeId, Arc<str>>,
     is_isolated: bool,
@@ -133,7 +133,7 @@ impl foca::Runtime<MemberId> for Runtime<'_> {
             // This is the first contact with the group, so anti-entropy starts at once.
             foca::Notification::Active => {
                 self.out.arm(Timer::AntiEntropy, Duration::ZERO);
-                // Together with the probes, so that an idle node wakes up once for both.
+                // Aligned with SWIM's probes, so that an idle node wakes up once for both.
                 self.out.arm(Timer::Period, PROTOCOL_PERIOD);
             }
             foca::Notification::Idle => self.state.is_isolated = true,
@@ -160,7 +160,7 @@ impl Membership {
     pub(crate) fn new(me: MemberId, seeds: BTreeMap<NodeId, Arc<str>>, seed: u64) -> Self {
         let others = seeds.into_iter().filter(|(node, _)| *node != me.node);
         let seeds = others.map(|(node, address)| {
-            // An announcement needs no more of the identity.
+            // An announcement needs only the node id and the address.
             (node, MemberId { node, address, started_ms: 0, rejoins: 0 })
         });
         let (seeds, swim) = (seeds.collect(), new_swim(me, seed));

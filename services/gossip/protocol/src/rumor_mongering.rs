@@ -180,8 +180,8 @@ impl RumorMongering {
         out: &mut Outbox<Gossip>,
     ) {
         let Some(local) = self.local.get_mut(&version) else { return };
-        let since = (now - local.published_at).as_micros() as u64;
-        let after_us = since.saturating_sub(receipt.after_us);
+        let elapsed_us = (now - local.published_at).as_micros() as u64;
+        let after_us = elapsed_us.saturating_sub(receipt.after_us);
         local.spread.members = self.members;
         local.spread.reached.insert(from, Receipt { after_us, ..receipt });
         if local.spread.reached.len() >= self.members {
@@ -213,7 +213,7 @@ impl RumorMongering {
         }
     }
 
-    /// Begins the next round. Returns the rumors of each message to send.
+    /// Begins the next round. Returns, for each message to send, the versions of its rumors.
     pub(crate) fn next_round(&mut self) -> Vec<Vec<Version>> {
         let max_copies = self.hot_rumors.values().map(|hot| hot.copies).max().unwrap_or(0);
         let message = |number| {

@@ -4,8 +4,8 @@
 //! wins: per key, and among the texts without a key when there are too many.
 //!
 //! A key is never removed. Deleting it writes a *tombstone*, a version without a value (a *death
-//! certificate* in Demers et al., 1987, section 2). If that expired, a member that returns later
-//! would bring the old value back.
+//! certificate* in Demers et al., 1987, section 2). If tombstones expired, a member that returns
+//! later would bring the old value back.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Values;

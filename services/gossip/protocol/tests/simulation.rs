@@ -36,7 +36,7 @@ fn ordinary_clock() -> impl FnMut() -> u64 {
     }
 }
 
-/// A group of which all members know all others after a second.
+/// A group that has run for a second, so that all members know each other.
 fn joined_group(seed: u64, nodes: u64) -> Simulator<Gossip> {
     let mut group = group(seed, nodes, ordinary_clock());
     group.run_until(SECOND, |_, _| ());
@@ -137,7 +137,7 @@ fn no_member_is_declared_down_in_an_hour_of_loss() {
     assert_eq!(identities(&group), before);
 }
 
-/// Returns when the last member declared node 2 down.
+/// Returns the time until the last member has declared node 2 down.
 fn time_to_detect(group: &mut Simulator<Gossip>, nodes: usize) -> Duration {
     let (start, mut detectors) = (group.now(), BTreeSet::new());
     let mut detected = None;
@@ -358,11 +358,11 @@ fn spread(seed: u64, nodes: u64) -> (Spread, u32) {
         let me = member(node, 1);
         Gossip::new(config, me, BTreeMap::new(), seed).with_members(&members)
     });
-    let begin = Duration::from_millis(100);
-    group.run_until(begin, |_, _| ());
+    let start = Duration::from_millis(100);
+    group.run_until(start, |_, _| ());
     publish(&mut group, 1, None, "rumor");
-    let (mut spread, mut last) = (None, begin);
-    group.run_until(begin + SECOND * 2, |_, step| {
+    let (mut spread, mut last) = (None, start);
+    group.run_until(start + SECOND * 2, |_, step| {
         for notification in step.notifications {
             if let Notification::Published(_, result) = notification {
                 spread = Some(result);
@@ -371,7 +371,7 @@ fn spread(seed: u64, nodes: u64) -> (Spread, u32) {
             }
         }
     });
-    (spread.expect("it is reported"), (last - begin).as_millis() as u32)
+    (spread.expect("it is reported"), (last - start).as_millis() as u32)
 }
 
 #[test]

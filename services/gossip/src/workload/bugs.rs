@@ -17,7 +17,10 @@ pub(super) static BUGS: &[InjectedBug] = &[
         name: "no-anti-entropy",
         about: "Members spread rumors, but never run anti-entropy",
         run: |seed| {
-            simulate::<Group>(seed, Mutation { effects: skip_anti_entropy, ..Mutation::default() })
+            simulate::<GroupModel>(
+                seed,
+                Mutation { effects: skip_anti_entropy, ..Mutation::default() },
+            )
         },
     },
     InjectedBug {
@@ -26,13 +29,15 @@ pub(super) static BUGS: &[InjectedBug] = &[
         run: |seed| {
             let mutation =
                 Mutation { input: drop_same_count, effects: send_count, ..<_>::default() };
-            simulate::<Group>(seed, mutation)
+            simulate::<GroupModel>(seed, mutation)
         },
     },
     InjectedBug {
         name: "keep-first-value",
         about: "A member keeps the first value of a key that it receives, and ignores later ones",
-        run: |seed| simulate::<Group>(seed, Mutation { input: keep_first, ..Mutation::default() }),
+        run: |seed| {
+            simulate::<GroupModel>(seed, Mutation { input: keep_first, ..Mutation::default() })
+        },
     },
 ];
 
@@ -79,18 +84,18 @@ thread_local! {
 }
 
 /// A group and its clients in the simulator.
-struct Group {
+struct GroupModel {
     values: u64,
 }
 
-impl Default for Group {
+impl Default for GroupModel {
     fn default() -> Self {
         STARTS.set(0);
         Self { values: 0 }
     }
 }
 
-impl Model for Group {
+impl Model for GroupModel {
     type Protocol = Gossip;
 
     /// Everything is in memory: an update is lost if all members that have it crash before
@@ -158,7 +163,7 @@ mod tests {
     #[test]
     fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
-            simulate::<Group>(seed, Mutation::default())
+            simulate::<GroupModel>(seed, Mutation::default())
         });
     }
 }

@@ -13,7 +13,7 @@ macro_rules! systems {
         pub static ROLES: &[&[&Role]] = &[$($system::ROLES,)*];
         /// The commands of each system.
         pub static COMMANDS: &[&Commands] = &[$(&$system::COMMANDS,)*];
-        /// The page of each system in the console.
+        /// The panel of each system in the console.
         pub static PANELS: &[&Panel] = &[$(&$system::PANEL,)*];
         /// The workload of `ensemble test` for each system.
         pub static WORKLOADS: &[&Workload] = &[$(&$system::WORKLOAD,)*];
@@ -24,10 +24,10 @@ macro_rules! systems {
 pub static FILES: &[(&str, &str)] =
     &[("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS)];
 
-/// Returns the messages that `ensemble up` prints after it has started a role with these settings.
+/// Returns the warnings that `ensemble up` prints after it has started a role with these settings.
 pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 
-/// The systems that have such messages.
+/// The systems that have warnings.
 pub static WARNINGS: &[Warnings] = &[tasks::warnings];
 
 systems! {

@@ -10,7 +10,7 @@
 //!   for it.
 //! - A node of another system, version, cluster or installation is rejected, and so is one whose id
 //!   or name belongs to another running node. Both nodes log it. [`Hooks`] can check more.
-//! - A node may return at another address, once the old one no longer responds.
+//! - A node may restart at another address, once the old one no longer responds.
 //! - A rejection never stops a member: see [`Peers::rejected`].
 //! - There are at most 1,024 links. A new one replaces the least recently used one.
 //!
@@ -29,7 +29,7 @@
 //!
 //! - `codec.rs`: encodes messages.
 //! - `handshake.rs`: accepts or rejects a node that opens a link.
-//! - `installation.rs`: distinguishes our nodes from those of another installation.
+//! - `installation.rs`: distinguishes this installation's nodes from those of another.
 //! - `link.rs`: the state of the link to one peer.
 //! - `one_way.rs`: a simpler link, for a system with its own gRPC service.
 //! - `queue.rs`: the bounded send queue of a link.
@@ -78,7 +78,7 @@ pub const MESSAGE_LIMIT: usize = 10 << 20;
 
 /// The metadata key of the encoded [`pb::Handshake`].
 const HANDSHAKE_KEY: &str = "ensemble-peer-bin";
-/// A message with its field number and length.
+/// The longest message plus its protobuf field number and length, in bytes.
 const FRAME_LIMIT: usize = MESSAGE_LIMIT + 16;
 const LINKS_LIMIT: usize = 1024;
 // On a busy machine, tests need more time.
@@ -98,7 +98,7 @@ const ALREADY_LINKED: &str = "ALREADY_LINKED";
 const OTHER_NODE: &str = "OTHER_NODE";
 /// Another running node has this id or name.
 const OTHER_IDENTITY: &str = "OTHER_IDENTITY";
-/// The settings of the two nodes do not connect them.
+/// The two nodes belong to different installations.
 const OTHER_INSTALLATION: &str = "OTHER_INSTALLATION";
 
 /// A node, and where it accepts links.
@@ -151,20 +151,20 @@ pub struct Peers<P: Protocol>(Arc<Shared<P>>);
 struct Shared<P: Protocol> {
     identity: Identity,
     /// Identifies this process, so that others detect a restart.
-    instance: u64,
+    incarnation: u64,
     started: Instant,
     /// Whether this process ever had a link.
     was_linked: AtomicBool,
     installation: Mutex<Installation>,
-    /// The instances that this node has rejected, and why.
-    reported: Mutex<BTreeSet<(u64, String)>>,
+    /// The incarnations whose rejection this node has logged, with the reason.
+    logged_rejections: Mutex<BTreeSet<(u64, String)>>,
     connector: Connector,
     traffic: Traffic,
     inbox: Inbox<P>,
     hooks: Box<dyn Hooks<P>>,
     links: Mutex<BTreeMap<NodeId, PeerLink>>,
     streams: watch::Sender<Streams>,
-    /// The reason why another node rejected the identity of this one.
+    /// The reason why another node rejected this node's identity.
     rejected: watch::Sender<Option<String>>,
 }
 
@@ -185,7 +185,7 @@ struct Streams {
 enum DialError {
     /// The other node cannot be reached.
     Unreachable(String),
-    /// It rejected this one. `code` is a constant such as [`OTHER_NODE`].
+    /// The other node rejected the link. `code` is a constant such as [`OTHER_NODE`].
     Rejected { code: String, reason: String },
 }
 
@@ -243,10 +243,10 @@ where
         Self(Arc::new(Shared {
             installation: Mutex::new(Installation::new(&identity)),
             identity,
-            instance: crate::seed(),
+            incarnation: crate::seed(),
             started: Instant::now(),
             was_linked: AtomicBool::new(false),
-            reported: Mutex::default(),
+            logged_rejections: Mutex::default(),
             connector,
             traffic,
             inbox,
@@ -270,8 +270,8 @@ where
         self.0.installation.lock().expect("not poisoned")
     }
 
-    /// Sets the address of a node. Without this, a node can only be sent messages after it has
-    /// opened a link itself.
+    /// Sets the address of a node. Without an address, messages can be sent to a node only after it
+    /// has opened a link.
     pub fn add(&self, peer: Peer) {
         if peer.id == self.0.identity.me.id {
             return;
@@ -319,9 +319,9 @@ where
         self.0.streams.borrow().is_closing
     }
 
-    /// Waits until the start of this node has failed, because a running node has its id or name.
-    /// Returns the reason. It never returns once this node has had a link or has run for ten
-    /// seconds, because another node must not be able to stop a member.
+    /// Returns an error if this node cannot start because a running node has its id or name. It
+    /// never returns once this node has had a link or has run for ten seconds, because another node
+    /// must not be able to stop a member.
     pub async fn rejected(&self) -> anyhow::Error {
         let mut rejected = self.0.rejected.subscribe();
         let reason = rejected.wait_for(Option::is_some).await.expect("the sender is alive").clone();
@@ -368,7 +368,7 @@ where
         }
     }
 
-    /// Returns `None` if there is a link that the other node has opened.
+    /// Connects and performs the handshake. Returns `None` if the other node opened a link first.
     async fn open(
         &self,
         peer: &Peer,
@@ -386,12 +386,12 @@ where
         let outgoing = AfterHandshake::Waiting(outgoing);
         let mut request = Request::new(outgoing.map(|message| pb::LinkRequest { message }));
         let seeds = self.installation().seeds_for(*to);
-        let mine = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
-        attach(request.metadata_mut(), &mine);
+        let local = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
+        attach_handshake(request.metadata_mut(), &local);
         let mut client = PeerServiceClient::new(channel).max_decoding_message_size(FRAME_LIMIT);
         let response = match timeout(HANDSHAKE_TIMEOUT, client.link(request)).await {
             Ok(Ok(response)) => response,
-            Ok(Err(status)) => return Err(DialError::of(&status)),
+            Ok(Err(status)) => return Err(DialError::from_status(&status)),
             Err(_) => {
                 let reason = format!("{address}: no handshake within {HANDSHAKE_TIMEOUT:?}");
                 return Err(DialError::Unreachable(reason));
@@ -402,8 +402,8 @@ where
             self.links().get_mut(to).and_then(|link| link.end_handshake(stream, remote.epoch));
         self.record_link(*to, &remote);
         if queue.is_some() {
-            // This node may have learned more during the handshake.
-            self.share_fingerprints_since(*to, &mine.fingerprints);
+            // This node may have learned new fingerprints during the handshake.
+            self.share_fingerprints_since(*to, &local.fingerprints);
         }
         // An error means that the connection has just broken, which the reader will detect.
         let is_newest = queue.map(|queue| start.send(queue)).is_some();
@@ -412,7 +412,7 @@ where
 
     fn handshake(&self, to: NodeId, link: u64) -> pb::Handshake {
         let Identity { system, version, cluster, me, .. } = &self.0.identity;
-        let breaks = self.links().get(&to).map_or(0, |link| link.breaks);
+        let broken_streams = self.links().get(&to).map_or(0, |link| link.broken_streams);
         pb::Handshake {
             system: (*system).to_owned(),
             version: *version,
@@ -420,10 +420,10 @@ where
             node: me.id.0,
             name: me.name.clone(),
             address: me.address.clone(),
-            epoch: self.0.instance.wrapping_add(breaks),
+            epoch: self.0.incarnation.wrapping_add(broken_streams),
             to: to.0,
             link,
-            instance: self.0.instance,
+            incarnation: self.0.incarnation,
             fingerprints: self.installation().fingerprints(),
             seeds: Vec::new(),
             is_probe: false,
@@ -433,9 +433,9 @@ where
     /// Records a handshake that has succeeded.
     fn record_link(&self, node: NodeId, remote: &pb::Handshake) {
         self.0.was_linked.store(true, Ordering::Relaxed);
-        self.installation().mark_met(node);
+        self.installation().mark_contacted(node);
         if let Some(link) = self.links().get_mut(&node) {
-            link.instance = Some(remote.instance);
+            link.incarnation = Some(remote.incarnation);
         }
         self.merge_fingerprints(node, &remote.fingerprints);
     }
@@ -478,7 +478,7 @@ where
             false => warn!(to = peer.name, reason, code, "rejected by another node"),
         }
         if code == OTHER_INSTALLATION {
-            self.installation().mark_met(peer.id);
+            self.installation().mark_contacted(peer.id);
         }
         if code == OTHER_IDENTITY && self.0.started.elapsed() < START_PERIOD {
             self.0.rejected.send_replace(Some(reason));
@@ -503,7 +503,7 @@ where
             |link: &PeerLink| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
         let Some((name, used, is_replaced)) = self.links().get(&from).map(link) else { return };
         info!(peer = name, "linked");
-        let mut stops = false;
+        let mut is_peer_stopping = false;
         let result = loop {
             let message = match messages.next().await {
                 Some(Ok(message)) => message,
@@ -515,7 +515,7 @@ where
             }
             used.store(true, Ordering::Relaxed);
             if message == link::STOPPING {
-                stops = true;
+                is_peer_stopping = true;
                 continue;
             }
             if let Some(fingerprints) = codec::decode_fingerprints(&message) {
@@ -528,7 +528,7 @@ where
                         break Ok(());
                     }
                 }
-                // Perhaps the other node is newer.
+                // The other node may run a newer version.
                 Err(error) => debug!(from = name, %error, "ignored an unknown message"),
             }
         };
@@ -536,13 +536,13 @@ where
         let is_current =
             self.links().get_mut(&from).is_some_and(|link| link.end(stream, has_broken));
         match &result {
-            Ok(()) => debug!(peer = name, stops, "link closed"),
-            Err(status) if is_current && !stops => {
+            Ok(()) => debug!(peer = name, stops = is_peer_stopping, "link closed"),
+            Err(status) if is_current && !is_peer_stopping => {
                 warn!(peer = name, reason = reason(status), "link broken");
             }
             Err(_) => (),
         }
-        if is_current && (stops || has_broken) {
+        if is_current && (is_peer_stopping || has_broken) {
             self.0.inbox.put(Input::Unreachable(from)).await;
         }
     }
@@ -553,7 +553,7 @@ fn rejection(reason: &str, message: String) -> Status {
 }
 
 impl DialError {
-    fn of(status: &Status) -> Self {
+    fn from_status(status: &Status) -> Self {
         match status.get_details_error_info() {
             Some(info) if status.code() == Code::FailedPrecondition => {
                 Self::Rejected { code: info.reason, reason: status.message().to_owned() }
@@ -563,7 +563,7 @@ impl DialError {
     }
 }
 
-fn attach(metadata: &mut MetadataMap, handshake: &pb::Handshake) {
+fn attach_handshake(metadata: &mut MetadataMap, handshake: &pb::Handshake) {
     metadata.insert_bin(HANDSHAKE_KEY, MetadataValue::from_bytes(&handshake.encode_to_vec()));
 }
 
@@ -589,31 +589,31 @@ where
         let from = NodeId(remote.node);
         let respond = |responses: Self::LinkStream| {
             let mut response = Response::new(responses);
-            attach(response.metadata_mut(), &self.handshake(from, remote.link));
+            attach_handshake(response.metadata_mut(), &self.handshake(from, remote.link));
             Ok(response)
         };
-        let report = |rejection: &Status| self.report(&remote, rejection);
-        self.check_installation(&remote).inspect_err(report)?;
+        let log_rejection = |rejection: &Status| self.log_rejection(&remote, rejection);
+        self.check_installation(&remote).inspect_err(log_rejection)?;
         if remote.is_probe {
             return respond(Box::pin(tokio_stream::empty()));
         }
         let stream = StreamId { number: remote.link, opened_by: from };
         let peer = Peer { id: from, name: remote.name.clone(), address: remote.address.clone() };
-        self.check_identity(&remote).await.inspect_err(report)?;
-        self.0.hooks.verify(&peer).await.inspect_err(report)?;
+        self.check_identity(&remote).await.inspect_err(log_rejection)?;
+        self.0.hooks.verify(&peer).await.inspect_err(log_rejection)?;
         if self.is_closing() {
             return Err(Status::unavailable("this node accepts no more links"));
         }
         self.add(peer);
         let queue = self.links().get_mut(&from).and_then(|link| link.accept(stream, remote.epoch));
-        let Some((queue, has_lost)) = queue else {
+        let Some((queue, may_have_lost_messages)) = queue else {
             return Err(rejection(ALREADY_LINKED, "there is a newer link already".to_owned()));
         };
         self.record_link(from, &remote);
         let messages = request.into_inner().map(|request| request.map(|it| it.message));
         let peers = self.clone();
         tokio::spawn(async move {
-            if has_lost {
+            if may_have_lost_messages {
                 peers.0.inbox.put(Input::Unreachable(from)).await;
             }
             peers.read(from, stream, messages).await;

@@ -22,8 +22,8 @@ pub use self::unix::*;
 #[cfg(windows)]
 pub use self::windows::*;
 
-/// Replaces the content of a file, so that a crash leaves the old or the new one. Blocks until the
-/// new one is on disk.
+/// Replaces a file atomically: a crash leaves the old or the new content. Blocks until the new
+/// content is on disk.
 pub fn write_durably(path: &Path, text: &str) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;
@@ -47,7 +47,7 @@ pub enum Signal {
     Continue,
 }
 
-/// A request to end this process.
+/// A request to stop this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopSignal {
     /// Ctrl-C. The terminal sends it to all of its processes.

@@ -3,7 +3,7 @@
 use anyhow::{Result, anyhow};
 use serde_json::{Map, Value};
 
-/// The most characters of a shortened value.
+/// The maximum number of characters of a shortened value.
 const WIDTH: usize = 80;
 
 /// The bytes as text, with unprintable ones as `\x00` to `\xff`.
@@ -43,7 +43,7 @@ pub fn shortened(bytes: &[u8]) -> String {
     format!("{start}… ({} bytes)", bytes.len())
 }
 
-/// The bytes of a text that [`escape`] returned.
+/// Reverses [`escape`].
 ///
 /// # Errors
 ///
@@ -61,9 +61,9 @@ pub fn unescape(text: &str) -> Result<Vec<u8>> {
                 let digits =
                     after.get(1..3).filter(|it| it.bytes().all(|it| it.is_ascii_hexdigit()));
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-                push(&mut bytes, byte.ok_or_else(|| invalid(after))?) + 2
+                push(&mut bytes, byte.ok_or_else(|| invalid_escape(after))?) + 2
             }
-            Some(_) | None => return Err(invalid(after)),
+            Some(_) | None => return Err(invalid_escape(after)),
         };
         rest = &after[length..];
     }
@@ -76,7 +76,7 @@ fn push(bytes: &mut Vec<u8>, byte: u8) -> usize {
     1
 }
 
-fn invalid(after: &str) -> anyhow::Error {
+fn invalid_escape(after: &str) -> anyhow::Error {
     let start: String = after.chars().take(3).collect();
     anyhow!(r"`\{start}`: after a backslash comes n, t, another, or x and two digits (00 to ff)")
 }

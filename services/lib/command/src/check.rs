@@ -14,7 +14,7 @@ use crate::{Cell, Colour, Failure, Panel, Session, Table, paint};
 
 /// The exit code when a guarantee is violated.
 pub const VIOLATED: u8 = 3;
-/// Observations that wait to be checked.
+/// The maximum number of observations that wait to be checked.
 const QUEUE_LIMIT: usize = 256;
 
 /// Observe the nodes for a while and check the guarantees; exit with 3 if a check fails
@@ -36,7 +36,7 @@ impl Check {
         session: &'a Session,
         panel: &'static Panel,
     ) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + Send + 'a>> {
-        // Boxed, because each system would compile an `async fn` again.
+        // Boxed, because an `async fn` would be compiled again in each system's crate.
         Box::pin(self.observe(session, panel))
     }
 
@@ -47,7 +47,7 @@ impl Check {
             );
         }
         let during = Duration::from_secs_f64(self.during);
-        // The time begins with the first report, which takes longer on a busy machine.
+        // The observation period starts at the first report, which may be late on a busy machine.
         let mut end = Instant::now() + during.max(session.deadline());
         let mut checker = Checker::new((panel.checks)());
         let (sender, mut reports) = mpsc::channel(QUEUE_LIMIT);
@@ -58,21 +58,21 @@ impl Check {
             unobserved.insert(node.address.clone(), "no report in time".to_owned());
             let (connector, sender) = (session.connector().clone(), sender.clone());
             watching.spawn(async move {
-                let ended = watch(&connector, panel.system, &node.address, &sender).await;
-                (node.address, ended)
+                let result = watch(&connector, panel.system, &node.address, &sender).await;
+                (node.address, result)
             });
         }
         drop(sender);
-        let mut seen = 0;
+        let mut view_count = 0;
         while let Ok(Some(report)) = tokio::time::timeout_at(end, reports.recv()).await {
             let Report { key, address, started, update: Update::View(view) } = &report else {
                 continue;
             };
             unobserved.remove(address);
-            if seen == 0 {
+            if view_count == 0 {
                 end = Instant::now() + during;
             }
-            seen += 1;
+            view_count += 1;
             let name = key.split_once('/').map_or("", |(_, name)| name);
             let (view, started) = (Some(view), Some(*started));
             let (reachable, faulty) = (true, false);
@@ -80,13 +80,13 @@ impl Check {
             checker.observe(now(), &node);
             checker.tick(now());
         }
-        while let Some(Ok((address, ended))) = watching.try_join_next() {
-            if let (Some(problem), Err(error)) = (unobserved.get_mut(&address), ended) {
+        while let Some(Ok((address, result))) = watching.try_join_next() {
+            if let (Some(problem), Err(error)) = (unobserved.get_mut(&address), result) {
                 *problem = describe(&error).replace(&format!("{address}: "), "");
             }
         }
         let mut problems = unobserved.iter().map(|(address, why)| format!("{address}: {why}"));
-        if seen == 0 {
+        if view_count == 0 {
             let problem = problems.next().unwrap_or_else(|| "none is known".to_owned());
             let remedy = "`check` observes Ensemble's own processes at the address that `ensemble \
                           ps` shows, which is the side port if the clients do not use gRPC";
@@ -104,7 +104,7 @@ impl Check {
 ///
 /// # Errors
 ///
-/// A guarantee is violated, so the command ends with exit code 3.
+/// A guarantee is violated, so the command exits with code 3.
 pub async fn report(session: &Session, guarantees: &[Guarantee]) -> Result<(), Failure> {
     session.respond(table(guarantees), guarantees).await;
     match guarantees.iter().any(|guarantee| guarantee.passed == Some(false)) {

@@ -5,8 +5,8 @@
 //! nodes come from different moments, and a restarted node may know less. Ambiguous observations
 //! are skipped.
 //!
-//! All memory is bounded. What exceeds a bound is not checked, or the oldest is dropped. One
-//! cluster of each system is assumed.
+//! Memory use is bounded: at a limit, a check ignores new observations or drops its oldest ones.
+//! The checks assume that each system has only one cluster.
 
 mod fields;
 mod processes;
@@ -44,24 +44,24 @@ pub struct Observation<'a> {
 /// The time of an observation, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Time {
-    /// Since 1970.
+    /// The wall-clock time, since 1970.
     pub at: u64,
-    /// The time that was observed, without gaps such as those of a sleeping computer.
+    /// The time spent observing, without gaps such as those of a sleeping computer.
     pub steady: u64,
 }
 
 /// The guarantees of one system, and what must be remembered to check them.
 pub trait Checks: Debug + Send {
-    /// A node has a new view, or its health, its process or its faults have changed.
+    /// Records a change of a node's view, health, process or faults.
     fn observe(&mut self, time: Time, node: &Observation, changes: Changes, processes: &Processes);
 
-    /// A node is no longer watched.
+    /// Forgets a node that is no longer watched.
     fn forget(&mut self, _time: Time, _key: &str) {}
 
-    /// A command that ran in the console has returned this response.
-    fn on_response(&mut self, _time: Time, _answer: &Value) {}
+    /// Records the response of a command that ran in the console.
+    fn on_response(&mut self, _time: Time, _response: &Value) {}
 
-    /// Time has passed. Called about once per second.
+    /// Runs the time-based checks. Called about once per second.
     fn tick(&mut self, _time: Time, _processes: &Processes) {}
 
     /// Forgets earlier observations, but not which nodes exist.
@@ -115,7 +115,7 @@ impl Checker {
         Self { checks, processes: Processes::default(), time: Time::default() }
     }
 
-    /// A node has a new view, or its health, its process or its faults have changed.
+    /// Records a change of a node's view, health, process or faults.
     pub fn observe(&mut self, at: u64, node: &Observation) {
         self.advance(at);
         if let Some(changes) = self.processes.observe(at, node) {
@@ -123,7 +123,7 @@ impl Checker {
         }
     }
 
-    /// A node is no longer watched.
+    /// Forgets a node that is no longer watched.
     pub fn forget(&mut self, at: u64, key: &str) {
         self.advance(at);
         if self.processes.forget(key) {
@@ -131,13 +131,13 @@ impl Checker {
         }
     }
 
-    /// A command that ran in the console has returned this response.
+    /// Records the response of a command that ran in the console.
     pub fn on_response(&mut self, at: u64, response: &Value) {
         self.advance(at);
         self.checks.on_response(self.time, response);
     }
 
-    /// Time has passed. Call it about once per second.
+    /// Runs the time-based checks. Call it about once per second.
     pub fn tick(&mut self, at: u64) {
         self.advance(at);
         self.checks.tick(self.time, &self.processes);

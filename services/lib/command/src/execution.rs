@@ -37,7 +37,7 @@ impl Execution {
     }
 
     /// Passes Ctrl-C on to the command. Returns false if the command does not handle it, or has
-    /// already received one: then drop the command.
+    /// already received one. The caller must then drop the command.
     pub fn interrupt(&self) -> bool {
         self.interrupt.request()
     }

@@ -83,7 +83,7 @@ impl Failure {
         Self { reason: reason.into(), remedy: String::new(), code: 1, unreachable: false }
     }
 
-    /// Ends a command whose responses already report the error.
+    /// A failure without a message, for a command whose responses already report the error.
     pub fn silent(code: u8) -> Self {
         Self { code, ..Self::new("") }
     }

@@ -6,7 +6,7 @@ use crate::checks::Checks;
 /// draws for every system: nodes, their state, events, commands and guarantees.
 #[derive(Debug)]
 pub struct Panel {
-    /// The name of the system, with which the names of its roles begin.
+    /// The name of the system, which is the prefix of its role names.
     pub system: &'static str,
     /// The title of the page.
     pub title: &'static str,
@@ -15,6 +15,6 @@ pub struct Panel {
     /// JavaScript modules by file name. The first exports the drawing; the page loads it when the
     /// panel is opened.
     pub scripts: &'static [(&'static str, &'static str)],
-    /// Makes the checks of its guarantees.
+    /// Creates the checks of its guarantees.
     pub checks: fn() -> Box<dyn Checks>,
 }

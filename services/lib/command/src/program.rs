@@ -23,23 +23,23 @@ impl Program {
         Command::new(name).args(arguments).envs(variables).spawn().map(Self)
     }
 
-    /// Its process id, until it has ended.
+    /// The process id, or `None` after the program has exited.
     pub fn pid(&self) -> Option<u32> {
         self.0.id()
     }
 
-    /// Waits for its end. Returns its exit code, or 128 and the number of the signal that has ended
-    /// it, as shells do. It is cancel safe.
+    /// Waits until the program exits. Returns its exit code, or 128 + N after signal N, as shells
+    /// do. This method is cancel safe.
     pub async fn ended(&mut self) -> io::Result<u8> {
         let status = self.0.wait().await?;
         let code = status.code().or_else(|| Some(128 + exit_signal(status)?));
         Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX))
     }
 
-    /// Sends it SIGTERM.
+    /// Sends SIGTERM to the program.
     pub fn terminate(&self) {
         if let Some(pid) = self.pid() {
-            // It may have just ended.
+            // The program may have just exited.
             let _ = send_signal(pid, Signal::Terminate);
         }
     }

@@ -1,4 +1,4 @@
-//! What a running command can use, whichever frontend runs it.
+//! A running command's access to nodes, files and output, independent of the frontend.
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
@@ -34,9 +34,9 @@ pub struct Node {
     pub address: String,
 }
 
-/// Whether a process with the role `name`, such as `raft-node`, has this role, or a role of this
-/// system. Roles are named by text, because a reference to a `Role` would link its whole service
-/// into every program with its commands.
+/// Whether a process with the role `name`, such as `raft-node`, matches `role`, which names a role
+/// or a whole system. Roles are named by text, because a reference to a `Role` would link its whole
+/// service into every program with its commands.
 pub fn has_role(name: &str, role: &str) -> bool {
     let rest = name.strip_prefix(role);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-')) || is_of_system(name, role)
@@ -56,7 +56,7 @@ pub trait Frontend: Send + Sync + 'static {
     fn nodes(&self, role: &str) -> Vec<Node>;
 
     /// The addresses that the user named with `--endpoints` or `connect`. Clients use them as they
-    /// are, so they may belong to servers that are not ours.
+    /// are, so they may belong to legacy servers.
     fn endpoints(&self) -> &[String] {
         &[]
     }
@@ -67,7 +67,7 @@ pub trait Frontend: Send + Sync + 'static {
     /// How long one request may take, retries included.
     fn deadline(&self) -> Duration;
 
-    /// The deadline of a request that the user has set, if any.
+    /// The user's `--timeout`, if any.
     fn timeout(&self) -> Option<Duration> {
         None
     }
@@ -137,7 +137,7 @@ impl<const SECRET: bool> From<OsString> for File<SECRET> {
     }
 }
 
-/// What a command is given: access to nodes and files, and the channel for its output.
+/// The context of a command: access to nodes and files, and the channel for its output.
 pub struct Session {
     frontend: Arc<dyn Frontend>,
     output: mpsc::Sender<Output>,
@@ -153,7 +153,8 @@ impl Session {
         Self { frontend, output, interrupt }
     }
 
-    /// Waits for the first Ctrl-C, or for SIGTERM. Without this, both end the command at once.
+    /// Waits for the first Ctrl-C, or for SIGTERM. Unless this is awaited, either one aborts the
+    /// command at once.
     pub async fn interrupted(&self) {
         let terminated = async {
             let mut signals = self.frontend.stop_signals()?;
@@ -298,8 +299,7 @@ impl Session {
         self.frontend.deadline()
     }
 
-    /// The deadline of a request that the user has set, if any: for a command that waits as long as
-    /// it takes otherwise.
+    /// The user's `--timeout`, if any, for a command that otherwise waits without a limit.
     pub fn timeout(&self) -> Option<Duration> {
         self.frontend.timeout()
     }
@@ -332,8 +332,8 @@ impl Session {
         }
     }
 
-    /// A client of the processes of a role. It is made once and serves later commands too, as
-    /// long as the processes stay the same.
+    /// A client of the processes of a role. It is cached for later commands while the addresses
+    /// stay the same.
     pub fn client<C: Clone + Send + 'static, E: Into<Failure>>(
         &self,
         role: &str,
@@ -341,8 +341,8 @@ impl Session {
     ) -> Result<C, Failure> {
         let addresses = self.nodes(role).into_iter().map(|node| node.address).collect::<Vec<_>>();
         let mut clients = self.frontend.cache().0.lock().expect("the lock is not poisoned");
-        if let Some((same, client)) = clients.get(&TypeId::of::<C>())
-            && *same == addresses
+        if let Some((cached_addresses, client)) = clients.get(&TypeId::of::<C>())
+            && *cached_addresses == addresses
             && let Some(client) = client.downcast_ref::<C>()
         {
             return Ok(client.clone());

@@ -16,7 +16,7 @@ pub struct Usage {
     pub value: bool,
     /// `--escaped`: it reads an argument with [`Session::bytes`](crate::Session::bytes).
     pub escaped: bool,
-    /// It runs until Ctrl-C, which is then no failure. Other commands exit with 130, because their
+    /// It runs until Ctrl-C, which counts as success. Other commands exit with 130, because their
     /// work or their output is incomplete.
     pub until_ctrl_c: bool,
 }

@@ -48,8 +48,8 @@ pub async fn watch(
 ) -> anyhow::Result<()> {
     let channel = connector.connect(address, CONNECT_TIMEOUT).await?;
     let request = WatchRequest { interval_ms: Some(VIEW_INTERVAL_MS), ..WatchRequest::default() };
-    let mut seen = ObserveServiceClient::new(channel).watch(request).await?.into_inner();
-    while let Some(response) = seen.next().await.transpose()? {
+    let mut responses = ObserveServiceClient::new(channel).watch(request).await?.into_inner();
+    while let Some(response) = responses.next().await.transpose()? {
         let update = match response.payload {
             Some(Payload::View(view)) => Update::View(serde_json::from_str(&view)?),
             Some(Payload::Event(event)) => Update::Event(event),
@@ -69,8 +69,8 @@ pub async fn watch(
     Ok(())
 }
 
-/// Returns the current view of a process. Boxed, because each system would compile an `async fn`
-/// again.
+/// Returns the current view of a process. Boxed, because an `async fn` would be compiled again in
+/// each system's crate.
 ///
 /// # Errors
 ///
@@ -84,8 +84,9 @@ pub fn view(
         let channel = connector.connect(&address, deadline).await?;
         let request = request(WatchRequest::default(), deadline);
         let watching = async {
-            let mut seen = ObserveServiceClient::new(channel).watch(request).await?.into_inner();
-            while let Some(response) = seen.next().await.transpose()? {
+            let mut responses =
+                ObserveServiceClient::new(channel).watch(request).await?.into_inner();
+            while let Some(response) = responses.next().await.transpose()? {
                 if let Some(Payload::View(view)) = response.payload {
                     return Ok(serde_json::from_str(&view)?);
                 }

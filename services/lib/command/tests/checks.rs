@@ -11,78 +11,78 @@ fn within_limit(view: &Value) -> Option<Result<(), String>> {
     Some(if active <= limit { Ok(()) } else { Err(format!("{active} of {limit}")) })
 }
 
-fn stage() -> CheckHarness {
+fn harness() -> CheckHarness {
     CheckHarness::new(ViewChecks::new(&[(LIMIT, "No node exceeds its limit", within_limit)]))
 }
 
-/// A node with so many active requests and a limit of 1.
+/// A node with this many active requests and a limit of 1.
 fn node(active: u64) -> ObservedNode {
     ObservedNode::new("example/A", json!({ "active": active, "limit": 1 }))
 }
 
 #[test]
 fn failed_guarantee_stays_failed_with_its_first_evidence() {
-    let mut stage = stage();
-    stage.assert_inconclusive(LIMIT);
+    let mut harness = harness();
+    harness.assert_inconclusive(LIMIT);
     for active in 0..20 {
-        stage.observe(&node(active));
-        stage.advance(100);
+        harness.observe(&node(active));
+        harness.advance(100);
     }
-    stage.observe(&node(0));
-    let failed = stage.guarantee(LIMIT);
+    harness.observe(&node(0));
+    let failed = harness.guarantee(LIMIT);
     assert_eq!((failed.passed, failed.checked, failed.evidence.len()), (Some(false), 21, 5));
     assert_eq!(failed.since, BEGIN + 200);
     assert_eq!(failed.evidence[0], "example/A: 2 of 1");
-    stage.checker.reset();
-    stage.assert_inconclusive(LIMIT);
-    stage.observe(&node(1));
-    stage.assert_passed(LIMIT);
+    harness.checker.reset();
+    harness.assert_inconclusive(LIMIT);
+    harness.observe(&node(1));
+    harness.assert_passed(LIMIT);
 }
 
 #[test]
 fn results_are_reported_at_once_and_counts_once_per_second() {
-    let mut stage = stage();
-    assert_eq!(stage.checker.changed(), []);
-    stage.observe(&node(0));
-    assert_eq!(stage.checker.changed().len(), 1);
-    stage.at += 100;
-    stage.observe(&node(1));
-    assert_eq!(stage.checker.changed(), []);
-    stage.advance(1_000);
-    assert_eq!(stage.checker.changed()[0].checked, 2);
-    stage.observe(&node(2));
-    assert_eq!(stage.checker.changed()[0].passed, Some(false));
+    let mut harness = harness();
+    assert_eq!(harness.checker.changed(), []);
+    harness.observe(&node(0));
+    assert_eq!(harness.checker.changed().len(), 1);
+    harness.at += 100;
+    harness.observe(&node(1));
+    assert_eq!(harness.checker.changed(), []);
+    harness.advance(1_000);
+    assert_eq!(harness.checker.changed()[0].checked, 2);
+    harness.observe(&node(2));
+    assert_eq!(harness.checker.changed()[0].passed, Some(false));
 }
 
 #[test]
 fn repeated_and_malformed_views_are_not_checked() {
-    let mut stage = stage();
-    stage.observe(&node(0));
-    stage.observe(&node(0));
+    let mut harness = harness();
+    harness.observe(&node(0));
+    harness.observe(&node(0));
     for view in [json!(null), json!([]), json!("view"), json!({ "active": -1, "limit": {} })] {
-        stage.observe(&ObservedNode::new("example/A", view));
+        harness.observe(&ObservedNode::new("example/A", view));
     }
-    assert_eq!(stage.guarantee(LIMIT).checked, 1);
+    assert_eq!(harness.guarantee(LIMIT).checked, 1);
 }
 
 #[test]
 fn nodes_beyond_the_limit_are_not_checked() {
-    let mut stage = stage();
+    let mut harness = harness();
     for number in 0..NODES_LIMIT + 10 {
-        stage.observe(&ObservedNode { key: format!("example/{number}"), ..node(1) });
+        harness.observe(&ObservedNode { key: format!("example/{number}"), ..node(1) });
     }
-    stage.observe(&ObservedNode { key: "x".repeat(10_000), ..node(2) });
-    assert_eq!(stage.guarantee(LIMIT).checked, NODES_LIMIT as u64);
-    stage.checker.forget(stage.at, "example/0");
-    stage.observe(&ObservedNode { key: "example/new".into(), ..node(2) });
-    stage.assert_failed(LIMIT, &["example/new"]);
+    harness.observe(&ObservedNode { key: "x".repeat(10_000), ..node(2) });
+    assert_eq!(harness.guarantee(LIMIT).checked, NODES_LIMIT as u64);
+    harness.checker.forget(harness.at, "example/0");
+    harness.observe(&ObservedNode { key: "example/new".into(), ..node(2) });
+    harness.assert_failed(LIMIT, &["example/new"]);
 }
 
 #[test]
 fn evidence_is_shortened() {
-    let mut stage = stage();
-    stage.observe(&ObservedNode { key: format!("example/{}", "ü".repeat(250)), ..node(2) });
-    stage.observe(&ObservedNode { key: format!("example/{}", "ü".repeat(290)), ..node(2) });
-    let evidence = stage.guarantee(LIMIT).evidence;
+    let mut harness = harness();
+    harness.observe(&ObservedNode { key: format!("example/{}", "ü".repeat(250)), ..node(2) });
+    harness.observe(&ObservedNode { key: format!("example/{}", "ü".repeat(290)), ..node(2) });
+    let evidence = harness.guarantee(LIMIT).evidence;
     assert!(evidence.iter().all(|text| text.chars().count() <= 401));
 }

@@ -7,6 +7,7 @@ const operations = data.operations.map((operation, index) => {
   return { client, name, began, ended, outcome, input, response, index };
 });
 const OUTCOMES = ["succeeded", "failed", "unknown"];
+// Sizes in px: the label column, the time axis, and the lane of a node and of a client.
 const GUTTER = 92;
 const HEAD = 26;
 const NODE = 24;
@@ -34,14 +35,14 @@ function element(selector, ...rest) {
 
 const ascending = (one, other) => one - other;
 const count = (value) => value.toLocaleString("en").replaceAll(",", "\u202f");
-const some = (value, word) => `${count(value)} ${word}${value === 1 ? "" : "s"}`;
-function span(us) {
+const plural = (value, word) => `${count(value)} ${word}${value === 1 ? "" : "s"}`;
+function duration(us) {
   if (us < 1000) return `${Math.round(us)} µs`;
   if (us < 1e6) return `${(us / 1000).toFixed(us < 1e4 ? 1 : 0)} ms`;
   if (us < 12e7) return `${(us / 1e6).toFixed(us < 1e7 ? 1 : 0)} s`;
   return `${Math.round(us / 6e7)} min`;
 }
-const moment = (us) => `${(us / 1e6).toFixed(3)} s`;
+const timestamp = (us) => `${(us / 1e6).toFixed(3)} s`;
 
 /** Formats JSON as `key=a value=7`. */
 function words(value) {
@@ -60,7 +61,7 @@ function describe(operation) {
   return [
     `client ${operation.client}: ${operation.name} ${words(operation.input)}`,
     `${outcome} ${words(operation.response)}`,
-    `${moment(operation.began)}, ${span(operation.ended - operation.began)}`,
+    `${timestamp(operation.began)}, ${duration(operation.ended - operation.began)}`,
   ].join("\n");
 }
 
@@ -75,7 +76,7 @@ function resultIcon() {
 
 function header() {
   const faults = data.faults.length;
-  const during = faults === 0 ? "without faults" : `with ${some(faults, "fault")}`;
+  const during = faults === 0 ? "without faults" : `with ${plural(faults, "fault")}`;
   const all = data.counts.reduce((sum, value) => sum + value, 0);
   return element(
     "header",
@@ -84,28 +85,31 @@ function header() {
     element(
       "div",
       element("h1", `${data.system} ${data.passed ? "passed" : "failed"}`),
-      element("p.soft", `${some(all, "operation")} in ${span(total)}, ${during}. ${data.about}`),
+      element(
+        "p.soft",
+        `${plural(all, "operation")} in ${duration(total)}, ${during}. ${data.about}`,
+      ),
     ),
   );
 }
 
 function figures() {
   const [succeeded, failed, unknown] = data.counts;
-  const times = operations.filter(
+  const timed = operations.filter(
     (operation) => operation.outcome === 0 && operation.name !== "watch",
   );
-  const lengths = times.map((operation) => operation.ended - operation.began).toSorted(ascending);
-  const at = (part) =>
-    lengths[Math.min(lengths.length - 1, Math.floor(lengths.length * part))] ?? 0;
+  const latencies = timed.map((operation) => operation.ended - operation.began).toSorted(ascending);
+  const percentile = (part) =>
+    latencies[Math.min(latencies.length - 1, Math.floor(latencies.length * part))] ?? 0;
   const worst = Math.max(0, ...data.outages.map((outage) => outage.longest_us));
   const all = [
     [count(succeeded), "operations succeeded"],
     [count(failed), "failed without effect"],
     [count(unknown), "with an unknown outcome"],
-    [span(at(0.5)), "latency p50"],
-    [span(at(0.99)), "latency p99"],
+    [duration(percentile(0.5)), "latency p50"],
+    [duration(percentile(0.99)), "latency p99"],
   ];
-  if (data.faults.length > 0) all.push([span(worst), "longest outage"]);
+  if (data.faults.length > 0) all.push([duration(worst), "longest outage"]);
   return element(
     "section.figures",
     all.map(([value, text]) =>
@@ -152,7 +156,7 @@ function outages() {
     return [
       element("span", kind, element("span.soft", ` ×${times}`)),
       element("div.bar", bar),
-      element("span", span(longest)),
+      element("span", duration(longest)),
     ];
   });
   return element(
@@ -179,7 +183,7 @@ const lanes = element("canvas", {
   id: "lanes",
   role: "img",
   tabindex: "0",
-  "aria-label": `Timeline: faults, ${some(data.nodes.length, "node")} and ${some(clients.length, "client")}. Arrow keys move it, plus and minus zoom.`,
+  "aria-label": `Timeline: faults, ${plural(data.nodes.length, "node")} and ${plural(clients.length, "client")}. Arrow keys move it, plus and minus zoom.`,
 });
 
 const COLOURS =
@@ -187,7 +191,7 @@ const COLOURS =
     " ",
   );
 let colours = {};
-/** Reads the colours of the style, because a canvas knows no variables. */
+/** Reads the colours of the style, because a canvas cannot use CSS variables. */
 function readColours() {
   const style = getComputedStyle(tip);
   colours = Object.fromEntries(
@@ -335,7 +339,7 @@ function drawNodes(context, x, offsets) {
 }
 
 function drawOperations(context, x, offsets) {
-  const kinds = [colours.accent, colours.faint, colours.warn];
+  const outcomeColours = [colours.accent, colours.faint, colours.warn];
   clients.forEach((client, row) => {
     const top = offsets.clients + row * CLIENT;
     let last = -1;
@@ -347,7 +351,7 @@ function drawOperations(context, x, offsets) {
       if (operation.outcome === 0 && !evidence.has(operation.index) && left + length <= last)
         continue;
       last = left + length;
-      context.fillStyle = kinds[operation.outcome];
+      context.fillStyle = outcomeColours[operation.outcome];
       // Successes are faint when zoomed out, so that failures stand out.
       context.globalAlpha = operation.outcome === 0 && length < 3 ? 0.45 : 1;
       context.fillRect(left, top + 4, length, CLIENT - 8);
@@ -412,37 +416,39 @@ function timeAt(canvas, event, from, to) {
   return from + Math.min(1, Math.max(0, part)) * (to - from);
 }
 
-/** What the pointer is on, as text. */
+/** Describes the item under the pointer. */
 function textAt(event) {
   const box = lanes.getBoundingClientRect();
   const at = timeAt(lanes, event, view.from, view.to);
   const [y, offsets] = [event.clientY - box.top, layout()];
-  const near = ((view.to - view.from) / (box.width - GUTTER)) * 4;
+  const tolerance = ((view.to - view.from) / (box.width - GUTTER)) * 4;
   const faults = data.faults.filter(
-    (one) => one.began_us - near <= at && at <= one.ended_us + near,
+    (one) => one.began_us - tolerance <= at && at <= one.ended_us + tolerance,
   );
-  const about = (fault) =>
-    `${fault.kind}: ${fault.nodes.join(", ")}\n${moment(fault.began_us)}, ${span(fault.ended_us - fault.began_us)}`;
+  const describeFault = (fault) =>
+    `${fault.kind}: ${fault.nodes.join(", ")}\n${timestamp(fault.began_us)}, ${duration(fault.ended_us - fault.began_us)}`;
   if (event.clientX - box.left < GUTTER) return "";
   if (y >= offsets.clients) {
     const client = clients[Math.floor((y - offsets.clients) / CLIENT)];
     const matching = (byClient.get(client) ?? []).filter(
       (operation) =>
-        isShown(operation) && operation.began - near <= at && at <= operation.ended + near,
+        isShown(operation) &&
+        operation.began - tolerance <= at &&
+        at <= operation.ended + tolerance,
     );
     return matching.slice(0, 3).map(describe).join("\n\n");
   }
-  if (y < offsets.nodes) return faults.map(about).join("\n\n");
+  if (y < offsets.nodes) return faults.map(describeFault).join("\n\n");
   const node = data.nodes[Math.floor((y - offsets.nodes) / NODE)];
   if (!node) return "";
   const events = data.events.filter(
-    (one) => one.node === node.node && Math.abs(one.at_us - at) <= near,
+    (one) => one.node === node.node && Math.abs(one.at_us - at) <= tolerance,
   );
   const status = node.statuses.findLast(([from]) => from <= at)?.[1];
   return [
     `${node.node} is ${{ down: "down", up: "up", leader: "the leader" }[status]}`,
-    ...events.slice(0, 5).map((one) => `${moment(one.at_us)}: ${one.text}`),
-    ...faults.filter((fault) => fault.nodes.includes(node.node)).map(about),
+    ...events.slice(0, 5).map((one) => `${timestamp(one.at_us)}: ${one.text}`),
+    ...faults.filter((fault) => fault.nodes.includes(node.node)).map(describeFault),
   ].join("\n");
 }
 
@@ -494,7 +500,7 @@ function listen() {
   lanes.addEventListener(
     "wheel",
     (event) => {
-      // Without a key, the wheel scrolls the page.
+      // Without a modifier key, the wheel scrolls the page.
       if (event.ctrlKey || event.metaKey)
         view.zoom(1.0025 ** event.deltaY, timeAt(lanes, event, view.from, view.to));
       else if (Math.abs(event.deltaX) > Math.abs(event.deltaY))
@@ -591,13 +597,13 @@ const results = element(
   element("h2", "Guarantees"),
   element("ul.guarantees", data.results.map(guarantee)),
 );
-const times = outages();
+const outageCard = outages();
 document
   .querySelector("#main")
   .replaceChildren(
     header(),
     figures(),
-    times === null ? results : element("div.columns", results, times),
+    outageCard === null ? results : element("div.columns", results, outageCard),
     timeline(),
     element(
       "footer",

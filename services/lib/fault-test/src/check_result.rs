@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// The most operations that a violation names.
+/// The maximum number of operations that a violation names.
 const OPERATIONS_LIMIT: usize = 50;
 
 /// The result of checking one guarantee.

@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Client {
     /// Its number. The first client has number 0.
     pub number: u64,
-    /// The source of all its decisions, so that a seed repeats them.
+    /// The source of all its random choices, so that the seed determines them.
     pub random: StdRng,
     frontend: Arc<dyn Frontend>,
     recorder: Arc<Recorder>,
@@ -98,7 +98,8 @@ impl Client {
         self.frontend.nodes(role)
     }
 
-    /// The addresses of these nodes, as `host:port`. The clients begin at different nodes.
+    /// The addresses of a role's nodes, as `host:port`, rotated so that clients start at different
+    /// nodes.
     pub fn addresses(&self, role: &str) -> Vec<String> {
         let mut nodes = self.nodes(role);
         let first = self.number as usize % nodes.len().max(1);

@@ -9,7 +9,7 @@ use crate::Workload;
 use crate::history::{Operation, Outcome};
 use crate::simulation::Run;
 
-/// The most seeds that are tried. A bug that needs more is too hard to find.
+/// The maximum number of seeds to try. A bug that needs more is too hard to find.
 const SEEDS_LIMIT: u64 = 5_000;
 /// After the first counterexample, this many more seeds are tried to find a shorter one.
 const MORE_SEEDS: u64 = 100;
@@ -29,7 +29,7 @@ pub struct InjectedBug {
 /// A simulation in which a guarantee was violated.
 #[derive(Clone, Debug)]
 pub struct Counterexample {
-    /// Repeats the simulation.
+    /// The seed that reproduces the simulation.
     pub seed: u64,
     /// How many simulations it took to find the first violation.
     pub attempts: u64,
@@ -52,7 +52,7 @@ pub fn find(
     let limit = limit.min(SEEDS_LIMIT);
     let attempt = |number: u64| {
         let seed = first.wrapping_add(number);
-        Some(Counterexample { seed, attempts: number + 1, ..examine(workload, run(seed))? })
+        Some(Counterexample { seed, attempts: number + 1, ..check_run(workload, run(seed))? })
     };
     let found = (0..limit).find_map(attempt)?;
     let more = (found.attempts..(found.attempts + MORE_SEEDS).min(limit)).filter_map(attempt);
@@ -86,7 +86,7 @@ pub fn assert_finds_only_bugs(workload: &Workload, correct: fn(u64) -> Run) {
     assert!(counterexample.is_none(), "{counterexample:?}");
 }
 
-fn examine(workload: &Workload, run: Run) -> Option<Counterexample> {
+fn check_run(workload: &Workload, run: Run) -> Option<Counterexample> {
     let (seed, attempts) = (0, 0);
     if let Some(reason) = run.violation {
         let events = relevant_events(&reason, run.events);
@@ -133,11 +133,14 @@ fn relevant_events(reason: &str, events: Vec<(Duration, String)>) -> Vec<(Durati
     let relevant: Vec<_> = events.iter().filter(|(_, line)| is_wanted(line)).collect();
     let Some((began, _)) = relevant.first() else { return last_events(events) };
     let began = *began;
-    let actors: Vec<_> = relevant.iter().flat_map(|(_, line)| words(line)).collect();
+    let relevant_words: Vec<_> = relevant.iter().flat_map(|(_, line)| words(line)).collect();
     let is_crash = |line: &str| {
         let mut words = line.split(' ');
-        let is_actor = words.next().is_some_and(|node| actors.iter().any(|actor| actor == node));
-        is_actor && matches!(words.next(), Some("crashes" | "restarts")) && words.next().is_none()
+        let is_involved =
+            words.next().is_some_and(|node| relevant_words.iter().any(|word| word == node));
+        is_involved
+            && matches!(words.next(), Some("crashes" | "restarts"))
+            && words.next().is_none()
     };
     let kept =
         events.iter().filter(|(at, line)| is_wanted(line) || (began <= *at && is_crash(line)));

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
 use serde_json::Value;
 
-/// The mean duration of a fault, and of the pause after it, in a long run.
+/// The mean duration of a fault, and of the pause before it, in a long run.
 const MAX_PERIOD: Duration = Duration::from_secs(2);
 /// In a short run, faults are shorter, so that there are at least about this many.
 const MIN_FAULTS: u32 = 10;
@@ -75,8 +75,8 @@ pub struct Fault {
 }
 
 impl FaultKind {
-    /// The kinds that a system tolerates if its nodes run a protocol. Only some systems tolerate
-    /// [`FaultKind::Wipe`] as well.
+    /// All kinds except [`FaultKind::Wipe`], which only some systems tolerate. Every system whose
+    /// nodes run a protocol tolerates these.
     pub const ALL: &'static [Self] = &[
         Self::Kill,
         Self::Freeze,
@@ -115,8 +115,8 @@ impl FaultKind {
         matches!(self, Self::Partition | Self::OneWayPartition | Self::Delay | Self::Loss)
     }
 
-    /// Whether the fault ends the process, so that it has to start again.
-    pub(crate) fn ends_process(self) -> bool {
+    /// Whether the fault kills the process, so that it has to restart.
+    pub(crate) fn kills_process(self) -> bool {
         matches!(self, Self::Kill | Self::Wipe)
     }
 }
@@ -131,27 +131,27 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn new(seed: u64, kinds: &[FaultKind], length: Duration) -> Self {
-        let period = MAX_PERIOD.min(length / (2 * MIN_FAULTS));
+    pub(crate) fn new(seed: u64, kinds: &[FaultKind], duration: Duration) -> Self {
+        let period = MAX_PERIOD.min(duration / (2 * MIN_FAULTS));
         let random = StdRng::seed_from_u64(seed);
         Self { random, kinds: kinds.to_vec(), round: Vec::new(), period }
     }
 
-    /// Returns the next kind, how long the fault lasts, and the pause before it.
+    /// Returns the kind of the next fault, its duration, and the pause before it.
     pub(crate) fn next(&mut self) -> Option<(FaultKind, Duration, Duration)> {
         if self.round.is_empty() {
             self.round.clone_from(&self.kinds);
             self.round.shuffle(&mut self.random);
         }
         let kind = self.round.pop()?;
-        Some((kind, self.draw_time(), self.draw_time()))
+        Some((kind, self.draw_duration(), self.draw_duration()))
     }
 
-    fn draw_time(&mut self) -> Duration {
+    fn draw_duration(&mut self) -> Duration {
         self.random.random_range(self.period / 2..=self.period * 3 / 2)
     }
 
-    /// Chooses different nodes, by their indexes. Half of the time the first is one of `targets`.
+    /// Chooses up to `max` distinct node indexes. Half of the time the first is one of `targets`.
     pub(crate) fn choose(&mut self, nodes: usize, max: usize, targets: &[usize]) -> Vec<usize> {
         let count = self.random.random_range(1..=max.clamp(1, nodes.max(1)));
         let mut order: Vec<_> = (0..nodes).collect();
@@ -173,8 +173,8 @@ mod tests {
 
     #[test]
     fn schedule_uses_every_kind_and_respects_the_limit_of_faulty_nodes() {
-        let length = Duration::from_secs(60);
-        let mut schedule = Schedule::new(1, FaultKind::ALL, length);
+        let duration = Duration::from_secs(60);
+        let mut schedule = Schedule::new(1, FaultKind::ALL, duration);
         let mut kinds: Vec<_> =
             FaultKind::ALL.iter().filter_map(|_| Some(schedule.next()?.0)).collect();
         kinds.sort_unstable();

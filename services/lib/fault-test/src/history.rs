@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::check_result::{CheckResult, Violation};
 
-/// The most operations of a history. The clients stop when it is full.
+/// The maximum number of operations in a history. The clients stop when it is full.
 const OPERATIONS_LIMIT: usize = 1_000_000;
 
 /// One operation of a client.
@@ -132,13 +132,14 @@ impl Recorder {
         self.operations().len() >= OPERATIONS_LIMIT
     }
 
-    /// The number of operations, and of those that succeeded since `from_us`.
+    /// Returns the total number of operations, and the number of successful ones that began at or
+    /// after `from_us`.
     pub(crate) fn count(&self, from_us: u64) -> (usize, usize) {
         let operations = self.operations();
         let is_new = |operation: &&Operation| {
             operation.response().is_some() && from_us <= operation.began_us
         };
-        // The newest operations are at the end, and an old one lasts no longer than its deadline.
+        // Operations are sorted by their start, so only the newest ones are scanned.
         let recent = operations.iter().rev().take_while(|operation| from_us <= operation.began_us);
         (operations.len(), recent.filter(is_new).count())
     }

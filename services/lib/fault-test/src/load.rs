@@ -27,7 +27,7 @@ pub struct Load {
     clients: JoinSet<Result<(), Failure>>,
     stop: watch::Sender<bool>,
     /// The client that does the work of [`Workload::finish`].
-    last: Client,
+    final_client: Client,
 }
 
 impl Load {
@@ -51,8 +51,8 @@ impl Load {
         for number in 0..clients {
             running.spawn((workload.client)(client(number)));
         }
-        let last = client(clients);
-        Self { recorder, frontend, clients: running, stop, last }
+        let final_client = client(clients);
+        Self { recorder, frontend, clients: running, stop, final_client }
     }
 
     /// Waits until this many operations that begin from now on have succeeded.
@@ -63,7 +63,7 @@ impl Load {
         }
     }
 
-    /// Waits until a client fails. Clients end only when they are stopped.
+    /// Waits until a client fails. A client that returns before it is stopped has failed too.
     pub(crate) async fn failure(&mut self) -> Failure {
         match self.clients.join_next().await {
             Some(Ok(Err(failure))) => failure,
@@ -82,7 +82,7 @@ impl Load {
         if let Some(finish) = workload.finish {
             self.stop.send_replace(false);
             let timed_out = |_| Failure::new("the final operations after the faults timed out");
-            timeout(FINISH_TIMEOUT, finish(self.last)).await.map_err(timed_out)??;
+            timeout(FINISH_TIMEOUT, finish(self.final_client)).await.map_err(timed_out)??;
         }
         Ok(self.recorder.take())
     }

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::check_result::{CheckResult, Violation};
 use crate::history::Recorder;
 
-/// The most events of all nodes.
+/// The maximum number of events of all nodes.
 const EVENTS_LIMIT: usize = 20_000;
 const REPORTS_LIMIT: usize = 64;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,7 +55,7 @@ pub enum NodeStatus {
 
 /// Observes all nodes until it is dropped.
 pub(crate) struct Observer {
-    observed: Arc<Mutex<ObserverState>>,
+    state: Arc<Mutex<ObserverState>>,
     _watching: JoinSet<()>,
 }
 
@@ -70,7 +70,7 @@ struct ObserverState {
 struct ObservedNode {
     timeline: NodeTimeline,
     key: String,
-    process: Option<u64>,
+    started: Option<u64>,
     view: Option<Value>,
     is_faulty: bool,
 }
@@ -83,27 +83,27 @@ impl Observer {
         is_target: fn(&Value) -> bool,
     ) -> Self {
         let nodes = frontend.nodes(panel.system);
-        let observed = |node: &Node| ObservedNode {
+        let observed_node = |node: &Node| ObservedNode {
             timeline: NodeTimeline {
                 node: node.service.clone(),
                 statuses: vec![(0, NodeStatus::Down)],
             },
             key: String::new(),
-            process: None,
+            started: None,
             view: None,
             is_faulty: false,
         };
-        let observed = ObserverState {
+        let state = ObserverState {
             recorder: recorder.clone(),
             checker: Checker::new((panel.checks)()),
             is_target,
-            nodes: nodes.iter().map(observed).collect(),
+            nodes: nodes.iter().map(observed_node).collect(),
             events: Vec::new(),
         };
-        let observed = Arc::new(Mutex::new(observed));
+        let state = Arc::new(Mutex::new(state));
         let mut watching = JoinSet::new();
         for (index, node) in nodes.into_iter().enumerate() {
-            let (frontend, observed) = (frontend.clone(), observed.clone());
+            let (frontend, state) = (frontend.clone(), state.clone());
             watching.spawn(async move {
                 loop {
                     let (sender, mut reports) = mpsc::channel(REPORTS_LIMIT);
@@ -114,26 +114,26 @@ impl Observer {
                         tokio::select! {
                             // The loop reconnects to a node that is down.
                             _ = &mut watched => break,
-                            Some(report) = reports.recv() => lock(&observed).add(index, report),
+                            Some(report) = reports.recv() => lock(&state).add(index, report),
                         }
                     }
-                    lock(&observed).mark_down(index);
+                    lock(&state).mark_down(index);
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             });
         }
-        Self { observed, _watching: watching }
+        Self { state, _watching: watching }
     }
 
     /// Marks the nodes that have a fault, because some guarantees depend on it.
     pub(crate) fn set_faulty(&self, faulty: &BTreeSet<String>) {
-        let mut observed = lock(&self.observed);
-        for index in 0..observed.nodes.len() {
-            let node = &mut observed.nodes[index];
+        let mut state = lock(&self.state);
+        for index in 0..state.nodes.len() {
+            let node = &mut state.nodes[index];
             let is_faulty = faulty.contains(&node.timeline.node);
             if node.is_faulty != is_faulty {
                 node.is_faulty = is_faulty;
-                observed.check(index);
+                state.check(index);
             }
         }
     }
@@ -148,18 +148,18 @@ impl Observer {
     }
 
     fn services(&self, is_wanted: impl Fn(NodeStatus) -> bool) -> BTreeSet<String> {
-        let observed = lock(&self.observed);
-        let wanted = observed.nodes.iter().filter(|node| is_wanted(node.status()));
+        let state = lock(&self.state);
+        let wanted = state.nodes.iter().filter(|node| is_wanted(node.status()));
         wanted.map(|node| node.timeline.node.clone()).collect()
     }
 
     /// Returns the results of the checks, the timelines of the nodes, and their events.
     pub(crate) fn finish(self) -> (Vec<CheckResult>, Vec<NodeTimeline>, Vec<NodeEvent>) {
-        let mut observed = lock(&self.observed);
-        observed.checker.tick(now());
-        let results = observed.checker.all().into_iter().map(result).collect();
-        let nodes = observed.nodes.drain(..).map(|node| node.timeline).collect();
-        (results, nodes, std::mem::take(&mut observed.events))
+        let mut state = lock(&self.state);
+        state.checker.tick(now());
+        let results = state.checker.all().into_iter().map(check_result).collect();
+        let nodes = state.nodes.drain(..).map(|node| node.timeline).collect();
+        (results, nodes, std::mem::take(&mut state.events))
     }
 }
 
@@ -169,8 +169,8 @@ impl ObserverState {
         let node = &mut self.nodes[index];
         node.key = report.key;
         // The start time is computed from two clocks, so it varies a little.
-        if node.process.is_none_or(|process| process.abs_diff(report.started) > 1_000) {
-            node.process = Some(report.started);
+        if node.started.is_none_or(|known| known.abs_diff(report.started) > 1_000) {
+            node.started = Some(report.started);
         }
         match report.update {
             Update::View(view) => {
@@ -194,7 +194,7 @@ impl ObserverState {
     fn check(&mut self, index: usize) {
         let node = &self.nodes[index];
         let Some((_, name)) = node.key.split_once('/') else { return };
-        let (key, view, started) = (&*node.key, node.view.as_ref(), node.process);
+        let (key, view, started) = (&*node.key, node.view.as_ref(), node.started);
         let (reachable, faulty) = (node.status() != NodeStatus::Down, node.is_faulty);
         let at = now();
         let observation = Observation { key, name, view, reachable, started, faulty };
@@ -215,13 +215,13 @@ impl ObservedNode {
     }
 }
 
-fn result(guarantee: Guarantee) -> CheckResult {
+fn check_result(guarantee: Guarantee) -> CheckResult {
     let Guarantee { id, title, passed, checked, evidence, .. } = guarantee;
-    let reason = || Violation { reason: evidence.join("\n"), operations: Vec::new() };
-    let violation = (passed == Some(false)).then(reason);
+    let violation = || Violation { reason: evidence.join("\n"), operations: Vec::new() };
+    let violation = (passed == Some(false)).then(violation);
     CheckResult { id, title, checked, violation }
 }
 
-fn lock(observed: &Mutex<ObserverState>) -> MutexGuard<'_, ObserverState> {
-    observed.lock().expect("the lock is not poisoned")
+fn lock(state: &Mutex<ObserverState>) -> MutexGuard<'_, ObserverState> {
+    state.lock().expect("the lock is not poisoned")
 }

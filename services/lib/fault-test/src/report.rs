@@ -15,7 +15,8 @@ use crate::run::{Outage, TestRun};
 const PAGE: &str = include_str!("../page/report.html");
 const STYLE: &str = include_str!("../page/report.css");
 const SCRIPT: &str = include_str!("../page/report.js");
-/// The most operations that the page draws. Beyond that, the successful ones are sampled.
+/// The maximum number of operations that the page draws. Beyond that, the successful ones are
+/// sampled.
 const OPERATIONS_LIMIT: usize = 100_000;
 
 #[derive(Serialize)]
@@ -35,7 +36,7 @@ struct Data<'a> {
     events: &'a [NodeEvent],
     /// The numbers of successful, failed and unknown operations.
     counts: [usize; 3],
-    /// The page shows one of this many successful operations.
+    /// The page shows one in every `step` successful operations.
     step: usize,
     operations: Vec<Row<'a>>,
 }
@@ -58,11 +59,11 @@ pub fn html(workload: &Workload, command: String, test_run: &TestRun) -> String 
     let history = &test_run.history;
     let step = history.operations.len().div_ceil(OPERATIONS_LIMIT).max(1);
     let violations = test_run.results.iter().flat_map(|result| &result.violation);
-    let important: BTreeSet<_> =
+    let evidence: BTreeSet<_> =
         violations.flat_map(|violation| &violation.operations).copied().collect();
     let is_shown = |index: &usize| {
         let has_succeeded = history.operations[*index].response().is_some();
-        index.is_multiple_of(step) || important.contains(index) || !has_succeeded
+        index.is_multiple_of(step) || evidence.contains(index) || !has_succeeded
     };
     let shown: Vec<_> = (0..history.operations.len()).filter(is_shown).collect();
     let reasons: Vec<_> = shown.iter().map(|index| reason(&history.operations[*index])).collect();

@@ -9,7 +9,7 @@ use crate::simulation::Run;
 
 const ROUNDS: u64 = 50;
 const CLIENTS: u64 = 4;
-/// From one round to the next, in microseconds.
+/// The duration of a round, in microseconds.
 const ROUND_US: u64 = 10_000;
 
 /// Draws an operation and its input.

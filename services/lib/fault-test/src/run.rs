@@ -30,7 +30,7 @@ const HEAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The processes under test.
 pub trait Cluster: Send + Sync {
-    /// The nodes, for clients.
+    /// The frontend through which clients reach the nodes.
     fn frontend(&self) -> Arc<dyn Frontend>;
 
     /// Sends a signal to the process of a service. Returns false if it runs elsewhere, such as in a
@@ -44,8 +44,7 @@ pub trait Cluster: Send + Sync {
 /// The options of a fault test.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Repeats the decisions of the clients and the faults, but not the moments at which processes
-    /// run.
+    /// Determines the operations and faults, but not process scheduling.
     pub seed: u64,
     /// How long faults are injected.
     pub length: Duration,
@@ -206,7 +205,7 @@ impl<T: Fn(Progress)> Nemesis<'_, T> {
             for index in chosen {
                 self.inject(kind, index, duration, &mut schedule).await;
             }
-            if !kind.ends_process() {
+            if !kind.kills_process() {
                 sleep(duration).await;
             }
             self.heal().await;
@@ -215,9 +214,15 @@ impl<T: Fn(Progress)> Nemesis<'_, T> {
         pending().await
     }
 
-    async fn inject(&self, kind: FaultKind, index: usize, time: Duration, schedule: &mut Schedule) {
+    async fn inject(
+        &self,
+        kind: FaultKind,
+        index: usize,
+        duration: Duration,
+        schedule: &mut Schedule,
+    ) {
         let Node { service, address, .. } = &self.nodes[index];
-        let injection = kind.injection(time, &mut schedule.random);
+        let injection = kind.injection(duration, &mut schedule.random);
         let is_signalled = (kind == FaultKind::Kill && self.cluster.signal(service, Signal::Kill))
             || (kind == FaultKind::Freeze && self.cluster.signal(service, Signal::Stop));
         let result = if is_signalled {
@@ -238,7 +243,7 @@ impl<T: Fn(Progress)> Nemesis<'_, T> {
             return;
         };
         let faulty: BTreeSet<_> = fault.nodes.iter().cloned().collect();
-        let until = Instant::now() + RECOVERY_TIMEOUT;
+        let deadline = Instant::now() + RECOVERY_TIMEOUT;
         for node in self.nodes.iter().filter(|node| faulty.contains(&node.service)) {
             if fault.kind == FaultKind::Freeze {
                 self.cluster.signal(&node.service, Signal::Continue);
@@ -246,16 +251,16 @@ impl<T: Fn(Progress)> Nemesis<'_, T> {
             let heal = Injection::Heal;
             while fault.kind.is_network_fault()
                 && heal.inject(self.frontend.connector(), &node.address).await.is_err()
-                && Instant::now() < until
+                && Instant::now() < deadline
             {
                 sleep(HEAL_INTERVAL).await;
             }
         }
         fault.ended_us = self.recorder.elapsed_us();
-        if fault.kind.ends_process() {
-            // The observer needs a moment to notice the end of a process.
+        if fault.kind.kills_process() {
+            // The observer needs a moment to notice that a process has died.
             sleep(HEAL_INTERVAL).await;
-            while !self.observer.running().is_superset(&faulty) && Instant::now() < until {
+            while !self.observer.running().is_superset(&faulty) && Instant::now() < deadline {
                 sleep(POLL_INTERVAL).await;
             }
             fault.ended_us = self.recorder.elapsed_us();
@@ -283,9 +288,9 @@ impl TestRun {
             let next = self.faults.get(index + 1).map_or(end, |next| next.began_us);
             let from = responses.partition_point(|at| *at < fault.began_us);
             let to = responses.partition_point(|at| *at < next);
-            let moments = [fault.began_us].into_iter().chain(responses[from..to].iter().copied());
-            let moments: Vec<_> = moments.chain([next]).collect();
-            let longest_us = moments.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
+            let times = [fault.began_us].into_iter().chain(responses[from..to].iter().copied());
+            let times: Vec<_> = times.chain([next]).collect();
+            let longest_us = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
             let outage = outages.entry(fault.kind).or_insert((0, 0));
             *outage = (outage.0 + 1, longest_us.max(outage.1));
         }

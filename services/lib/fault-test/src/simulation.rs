@@ -189,7 +189,7 @@ impl<M: Model> Protocol for Mutated<M> {
         let mut inner = Outbox::default();
         // An injected bug may trip an assertion of the protocol, which counts as a violation.
         let step = AssertUnwindSafe(|| self.protocol.step(now, input, &mut inner));
-        if let Err(panic) = silently(|| catch_unwind(step)) {
+        if let Err(panic) = without_panic_output(|| catch_unwind(step)) {
             let reason = panic.downcast_ref::<String>().cloned();
             let reason = reason.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
             let reason = reason.unwrap_or_default().replace('\n', " ");
@@ -214,16 +214,16 @@ impl<M: Model> Protocol for Mutated<M> {
 }
 
 /// Runs something that may panic, without a message on standard error.
-fn silently<T>(work: impl FnOnce() -> T) -> T {
+fn without_panic_output<T>(work: impl FnOnce() -> T) -> T {
     thread_local! {
         static IS_SILENT: Cell<bool> = const { Cell::new(false) };
     }
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let usual = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if !IS_SILENT.get() {
-                usual(info);
+                previous_hook(info);
             }
         }));
     });
@@ -247,7 +247,7 @@ struct Simulation<M: Model> {
     run: Run,
     /// The pending request of each client, and when it makes the next one.
     clients: Vec<(Option<Pending>, Duration)>,
-    request_ids: u64,
+    last_request_id: u64,
 }
 
 /// Runs a system with a mutation, clients and random faults. The same seed repeats the run.
@@ -271,9 +271,9 @@ pub fn simulate<M: Model>(seed: u64, mutation: Mutation<M::Protocol>) -> Run {
         log,
         run: Run::default(),
         clients: (0..CLIENTS).map(|_| (None, Duration::ZERO)).collect(),
-        request_ids: 0,
+        last_request_id: 0,
     };
-    simulation.simulator.set_fault_profile(unstable(M::CRASH_INTERVAL));
+    simulation.simulator.set_fault_profile(fault_profile(M::CRASH_INTERVAL));
     simulation.run_until(FAULTS_END);
     simulation.simulator.heal();
     simulation.run_until(END);
@@ -282,9 +282,9 @@ pub fn simulate<M: Model>(seed: u64, mutation: Mutation<M::Protocol>) -> Run {
 }
 
 /// A fast network with several crashes and partitions per second.
-fn unstable(crash_interval: Duration) -> FaultProfile {
+fn fault_profile(crash_interval: Duration) -> FaultProfile {
     let ms = Duration::from_millis;
-    let rate = |between, lasting| FaultRate { interval: ms(between), duration: ms(lasting) };
+    let rate = |interval, duration| FaultRate { interval: ms(interval), duration: ms(duration) };
     FaultProfile {
         latency: ms(1)..=ms(8),
         spike_probability: 0.05,
@@ -330,8 +330,8 @@ impl<M: Model> Simulation<M> {
         let now = self.simulator.now();
         for client in 0..self.clients.len() {
             let (pending, due) = &mut self.clients[client];
-            if let Some(late) = pending.take_if(|pending| pending.since + TIMEOUT <= now) {
-                self.end(late.index, Outcome::Unknown("timed out".to_owned()));
+            if let Some(timed_out) = pending.take_if(|pending| pending.since + TIMEOUT <= now) {
+                self.end(timed_out.index, Outcome::Unknown("timed out".to_owned()));
             } else if pending.is_none() && *due <= now {
                 self.send_request(client);
             }
@@ -346,8 +346,8 @@ impl<M: Model> Simulation<M> {
         if !self.simulator.is_up(node) {
             return;
         }
-        self.request_ids += 1;
-        let request_id = RequestId(self.request_ids);
+        self.last_request_id += 1;
+        let request_id = RequestId(self.last_request_id);
         let (name, input, request) = self.model.request(request_id, self.simulator.random());
         let began_us = microseconds(now);
         let outcome = Outcome::Unknown("no response before the end of the test".to_owned());
@@ -376,18 +376,18 @@ impl<M: Model> Simulation<M> {
                 .extend(M::describe_notification(node, notification).map(|line| (now, line)));
             violation = violation.or(self.model.check(node, notification).err());
             if let Some((request_id, outcome)) = M::outcome(notification) {
-                let is_this = |pending: &mut Pending| pending.request_id == request_id;
+                let is_this_request = |pending: &mut Pending| pending.request_id == request_id;
                 let mut clients = self.clients.iter_mut();
-                let ended = clients.find_map(|(pending, _)| pending.take_if(is_this));
-                if let Some(pending) = ended {
+                let completed = clients.find_map(|(pending, _)| pending.take_if(is_this_request));
+                if let Some(pending) = completed {
                     self.end(pending.index, outcome);
                 }
             }
         }
         if step.crashed {
             self.run.events.push((now, format!("{node} crashes")));
-            let is_here = |pending: &mut Pending| pending.node == node;
-            let lost = self.clients.iter_mut().filter_map(|(it, _)| it.take_if(is_here));
+            let is_on_node = |pending: &mut Pending| pending.node == node;
+            let lost = self.clients.iter_mut().filter_map(|(it, _)| it.take_if(is_on_node));
             for pending in lost.collect::<Vec<_>>() {
                 self.end(pending.index, Outcome::Unknown("the node crashed".to_owned()));
             }

@@ -164,8 +164,8 @@ impl FaultRate {
     }
 }
 
-/// Uniform because the logarithm of an exponential distribution may differ between platforms, which
-/// would make seeds irreproducible.
+/// Uniform, because an exponential distribution needs a logarithm, whose result may differ between
+/// platforms and would make seeds irreproducible.
 fn uniform(mean: Duration, random: &mut StdRng) -> Duration {
     random.random_range(Duration::ZERO..=mean.saturating_mul(2))
 }

@@ -236,8 +236,8 @@ impl<P: Protocol> Simulator<P> {
     }
 
     /// Schedules the crash of a random node. Half of the crashes wait for a step that persists a
-    /// record, because errors are most likely there. A second crash makes the node fail in its next
-    /// step.
+    /// record, because errors are most likely there. If the node already has a random crash
+    /// scheduled, it crashes in its next step.
     fn schedule_crash(&mut self, downtime: Duration) {
         let Some(node) = self.running().choose(&mut self.random).copied() else {
             return;

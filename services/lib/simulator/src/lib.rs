@@ -31,10 +31,11 @@
 //!   durable records in order, and a new seed.
 //! - **A slow disk** delays records and all later effects except timers until a sync ends. The node
 //!   continues to process inputs, and their records share the next sync. After a crash, any prefix
-//!   of the unsynced records may survive, and with [`set_torn_write`](Simulator::set_tear) a part
-//!   of the next one.
+//!   of the unsynced records may survive, and with [`set_torn_write`](Simulator::set_torn_write) a
+//!   part of the next one.
 //! - **A paused node** receives everything late, after it resumes. Timers may then fire before
-//!   earlier messages are processed. Records of a running sync may be lost until then.
+//!   earlier messages are processed. Until it resumes, a crash may lose the records of a running
+//!   sync.
 //! - **A node's clock** starts at zero with each start and drifts as the fault profile allows.
 //!
 //! # Limits
@@ -445,8 +446,8 @@ impl<P: Protocol> Simulator<P> {
         self.hint(from, to);
     }
 
-    /// With the probability `hint`, notifies `node` after the usual latency that `peer` is
-    /// unreachable.
+    /// With probability `FaultProfile::hint`, notifies `node` after the usual latency that `peer`
+    /// is unreachable.
     fn hint(&mut self, node: NodeId, peer: NodeId) {
         if self.chance(self.profile.hint) {
             self.schedule_with_latency(node, Arrival::Unreachable(peer));

@@ -28,7 +28,7 @@ impl<P: Protocol> Member<P> {
 pub(super) struct Incarnation<P: Protocol> {
     pub(super) protocol: P,
     pub(super) clock: Clock,
-    /// Armed timers, with the serial number of each setting.
+    /// Armed timers, each with the serial number that it got when it was last armed.
     pub(super) timers: BTreeMap<P::Timer, u64>,
     pub(super) disk: Disk<P>,
     /// Arrivals since the node was paused. `None` if it is not paused.
@@ -48,7 +48,7 @@ impl<P: Protocol> Incarnation<P> {
         }
     }
 
-    /// Whether this is the latest setting of a timer.
+    /// Whether a timer is still armed with this serial number.
     pub(super) fn is_armed(&self, timer: P::Timer, serial: u64) -> bool {
         self.timers.get(&timer) == Some(&serial)
     }
@@ -56,7 +56,7 @@ impl<P: Protocol> Incarnation<P> {
 
 /// An event for a running node.
 pub(super) enum Arrival<P: Protocol> {
-    /// A timer, with the serial number of its setting.
+    /// A timer, with the serial number that it got when it was armed.
     Timer(P::Timer, u64),
     /// A message from a peer.
     Message(NodeId, P::Message),

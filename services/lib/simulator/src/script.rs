@@ -46,7 +46,7 @@ pub trait Scenario: Default + 'static {
         arguments: &mut ArgumentConsumer<'_>,
     ) -> Result<<Self::Protocol as Protocol>::Request, Box<dyn Error>>;
 
-    /// Returns the node with this name, if it has another name than `n1`.
+    /// Returns the node with this name, for scenarios whose names are not of the form `n1`.
     fn find_node(_name: &str) -> Option<NodeId> {
         None
     }

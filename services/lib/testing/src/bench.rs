@@ -45,7 +45,7 @@ impl<Part: ValueEnum + Copy + Debug + PartialEq + Send + Sync + 'static> Options
     ///
     /// # Errors
     ///
-    /// When a part cannot be measured, at a signal, and after an hour. Dropping the work ends the
+    /// When a part cannot be measured, at a signal, and after an hour. Dropping the work kills the
     /// processes that it started.
     pub async fn measure(
         &self,

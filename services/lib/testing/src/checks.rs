@@ -62,7 +62,7 @@ impl CheckHarness {
         self.checker.observe(self.at, &observation);
     }
 
-    /// The guarantee of this id.
+    /// The guarantee with this id.
     pub fn guarantee(&mut self, id: &str) -> Guarantee {
         let mut all = self.checker.all().into_iter();
         all.find(|guarantee| guarantee.id == id).expect("there is such a guarantee")

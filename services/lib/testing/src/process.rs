@@ -35,7 +35,7 @@ pub fn is_free(port: u16) -> bool {
 }
 
 /// A process and its log. It is killed when this is dropped. Its standard input closes when this
-/// program dies, and our processes then end by themselves.
+/// program dies, and Ensemble's processes then exit by themselves.
 #[derive(Debug)]
 pub struct Process {
     /// The child process.

@@ -89,7 +89,7 @@ impl Multicast {
     }
 
     /// Merges another crash vector. If it has a later incarnation of this node, then this node's
-    /// clock was set back before a restart, or another process has used its name.
+    /// clock was set back before a restart, or another process has run as the same node.
     pub(crate) fn merge_crash_vector(
         &mut self,
         crash_vector: &CrashVector,

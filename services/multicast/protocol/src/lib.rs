@@ -101,7 +101,7 @@ pub struct Multicast {
     /// The clock of this node's last batch, now and at the previous heartbeat.
     sent: Clock,
     sent_at_heartbeat: Clock,
-    /// Whether the members wait for an acknowledgement.
+    /// Whether this node owes the other members an acknowledgement.
     must_acknowledge: bool,
 
     /// Local posts that are in no batch yet.

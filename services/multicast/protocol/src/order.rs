@@ -24,8 +24,8 @@ const MAX_AUTHORS: usize = 1_000;
 impl Multicast {
     /// This node's Lamport clock.
     pub(crate) fn clock(&self) -> Clock {
-        let own = self.acks.get(&self.config.me).and_then(|acks| acks.get(&self.config.me));
-        own.copied().unwrap_or_default()
+        let clock = self.acks.get(&self.config.me).and_then(|acks| acks.get(&self.config.me));
+        clock.copied().unwrap_or_default()
     }
 
     fn set_clock(&mut self, clock: Clock) {
@@ -61,8 +61,8 @@ impl Multicast {
     }
 
     fn next_batch(&mut self) -> Option<Batch> {
-        let own = self.pending.keys().filter(|timestamp| timestamp.sender == self.config.me);
-        if own.count() >= WINDOW {
+        let in_flight = self.pending.keys().filter(|timestamp| timestamp.sender == self.config.me);
+        if in_flight.count() >= WINDOW {
             return None;
         }
         let (mut posts, mut size) = (Vec::new(), 0);
@@ -93,8 +93,9 @@ impl Multicast {
         if acknowledged >= self.sent_at_heartbeat {
             return Some(self.packet(self.sent, Vec::new()));
         }
-        let own = self.pending.values().filter(|batch| batch.timestamp.sender == self.config.me);
-        let missing = own.filter(|batch| batch.timestamp.clock > acknowledged);
+        let in_flight =
+            self.pending.values().filter(|batch| batch.timestamp.sender == self.config.me);
+        let missing = in_flight.filter(|batch| batch.timestamp.clock > acknowledged);
         Some(self.packet(acknowledged, missing.cloned().collect()))
     }
 
@@ -103,9 +104,9 @@ impl Multicast {
             return;
         }
         let is_first = !self.acks.contains_key(&from);
-        let theirs = self.acks.entry(from).or_default();
+        let sender_acks = self.acks.entry(from).or_default();
         for (member, clock) in &packet.acks {
-            let known = theirs.entry(*member).or_default();
+            let known = sender_acks.entry(*member).or_default();
             *known = (*known).max(*clock);
         }
         if is_first || !packet.batches.is_empty() {
@@ -113,7 +114,7 @@ impl Multicast {
             out.arm(Timer::Flush, Duration::ZERO);
         }
         let received = self.received(from);
-        // Otherwise an earlier packet is missing, and the sender will retransmit it.
+        // After a missing packet the batches are dropped, because the sender will retransmit them.
         if packet.after <= received {
             for batch in packet.batches {
                 if batch.timestamp.sender == from && batch.timestamp.clock > received {

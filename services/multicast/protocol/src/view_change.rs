@@ -193,7 +193,7 @@ impl Multicast {
         let states = change.states.iter().filter(|(node, state)| is_valid(node, state));
         let members = states.clone().map(|(node, _)| *node).collect::<BTreeSet<_>>();
         let views = || states.clone().map(|(_, state)| state.last_normal);
-        // Otherwise the node with the latest view has to lead, because only it has the state.
+        // Only a node with the latest view may lead, because the others lack its state.
         let is_latest = views().max() == Some(self.view.id);
         if !required.is_subset(&members) || !self.is_quorum(views()) || !is_latest {
             return false;
@@ -205,15 +205,18 @@ impl Multicast {
         states.retain(|node, _| members.contains(node));
         self.merge(&states, out);
 
-        let last = states.values().map(|state| state.clock).max().unwrap_or_default();
+        let max_clock = states.values().map(|state| state.clock).max().unwrap_or_default();
         let epoch = self.crash_vector.values().max().copied().unwrap_or_default();
-        let first =
-            if has_majority_with_state { last } else { last.max(Clock::epoch_start(epoch)) };
+        let first = if has_majority_with_state {
+            max_clock
+        } else {
+            max_clock.max(Clock::epoch_start(epoch))
+        };
         let (clock, sender) = (Clock(first.0 + 1), self.config.me);
         let timestamp = Timestamp { clock, sender };
         let batch = Batch { timestamp, posts: [].into(), members: members.clone() };
         self.pending.insert(timestamp, batch);
-        let mut own = None;
+        let mut local_start = None;
         for (node, state) in states {
             let start = StartView {
                 view: self.promised,
@@ -226,11 +229,11 @@ impl Multicast {
                 authors: self.authors.clone(),
             };
             match node == self.config.me {
-                true => own = Some(start),
+                true => local_start = Some(start),
                 false => out.send(node, Message::StartView(start)),
             }
         }
-        if let Some(start) = own {
+        if let Some(start) = local_start {
             self.on_start_view(now, start, out);
         }
         true

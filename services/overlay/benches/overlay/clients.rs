@@ -55,14 +55,14 @@ impl Clients {
     }
 }
 
-/// Sends requests for some time. Responses after that time do not count.
-async fn send(channels: &[Channel], in_flight: usize, length: Duration) -> anyhow::Result<Tally> {
-    let end = Instant::now() + length;
+/// Sends requests for `duration`. Later responses do not count.
+async fn send(channels: &[Channel], in_flight: usize, duration: Duration) -> anyhow::Result<Tally> {
+    let end = Instant::now() + duration;
     let mut running = JoinSet::new();
     for channel in channels.iter().cycle().take(in_flight) {
         running.spawn(run(OverlayNodeClient::new(channel.clone()), end));
     }
-    Tally::collect(running, length).await
+    Tally::collect(running, duration).await
 }
 
 async fn run(mut client: OverlayNodeClient<Channel>, end: Instant) -> Tally {

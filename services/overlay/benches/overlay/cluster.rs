@@ -1,4 +1,4 @@
-//! Six processes on loopback: ours, or a relay of the same shape.
+//! Six processes on loopback: the overlay, or a relay of the same shape.
 
 use std::env;
 use std::net::SocketAddr;
@@ -28,16 +28,16 @@ pub(super) const PROCESSES: [(&str, &str, &[usize]); 6] = [
     ("F", WORKER, &[]),
 ];
 
-/// The complete response of our processes and of the relay, so that both carry the same bytes.
+/// The complete response of the overlay and of the relay, so that both carry the same bytes.
 const EXPECTED_RESULT: &str = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Starts one of our processes, which finds the others at these addresses. With
+/// Starts one process of the overlay, which finds the others at these addresses. With
 /// `OTEL_EXPORTER_OTLP_ENDPOINT` it sends spans.
 #[expect(clippy::disallowed_methods, reason = "no service, so it has no settings of its own")]
-pub(super) fn start_ours(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::Result<Process> {
+pub(super) fn start_overlay(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::Result<Process> {
     let (id, binary, _) = PROCESSES[index];
     let all = PROCESSES.iter().zip(addresses).map(|((id, ..), address)| format!("{id}={address}"));
     let mut command = Command::new(binary);
@@ -73,12 +73,12 @@ impl Cluster {
         let processes = (0..PROCESSES.len()).map(|index| start(index, &addresses));
         let processes = processes.collect::<anyhow::Result<Vec<_>>>()?;
         let mut cluster = Self { processes, address: addresses[0].to_string() };
-        cluster.complete().await?;
+        cluster.wait_until_complete().await?;
         Ok(cluster)
     }
 
     /// Sends requests until all six processes take part, and checks the response.
-    async fn complete(&mut self) -> anyhow::Result<()> {
+    async fn wait_until_complete(&mut self) -> anyhow::Result<()> {
         loop {
             let last = tokio::time::timeout(REQUEST_DEADLINE, self.request()).await;
             if let Ok(Ok(response)) = &last

@@ -10,7 +10,7 @@ use testing::bench::spread::Spread;
 use testing::bench::usage;
 
 use super::Schedule;
-use super::cluster::{Cluster, start_ours};
+use super::cluster::{Cluster, start_overlay};
 
 /// The memory of an idle process, in MiB.
 const MEMORY_GOAL: Goal = Goal::AtMost(8.0);
@@ -18,41 +18,41 @@ const MEMORY_GOAL: Goal = Goal::AtMost(8.0);
 const START_GOAL: Goal = Goal::AtMost(30.0);
 /// The CPU time of six idle processes, in percent of one core.
 const CPU_GOAL: Goal = Goal::AtMost(1.0);
-/// A cluster still connects for this long after its first complete response.
+/// The time that a cluster gets to finish connecting after its first complete response.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut section = Section::new("start and idle", "a bare tonic server with health");
-    let [ours, peer] = starts(schedule).await?.map(Spread::of);
-    let what = format!("leader: start to SERVING, median of {}", schedule.starts);
-    section.add(Figure::new(what, "ms", ours.median).against(peer.median).goal(START_GOAL));
+    let [overlay, peer] = starts(schedule).await?.map(Spread::of);
+    let label = format!("leader: start to SERVING, median of {}", schedule.starts);
+    section.add(Figure::new(label, "ms", overlay.median).against(peer.median).goal(START_GOAL));
     let range = |spread: Spread| format!("{:.1} to {:.1} ms", spread.min, spread.max);
-    section.note(format!("the leader starts in {}, the peer in {}", range(ours), range(peer)));
-    let cluster = Cluster::start(start_ours).await?;
+    section.note(format!("the leader starts in {}, the peer in {}", range(overlay), range(peer)));
+    let cluster = Cluster::start(start_overlay).await?;
     let [address] = free_addresses();
     let mut peer = PeerServer::Health { address }.start()?;
     peer.serving(address, Duration::ZERO).await?;
     tokio::time::sleep(WARM_UP).await;
-    let used = usage::cpu_percent(&cluster.processes, schedule.idle).await?;
+    let cpu_percent = usage::cpu_percent(&cluster.processes, schedule.idle).await?;
     let memory = usage::largest_memory(&cluster.processes)?.resident;
     let peer = usage::memory(peer.pid())?.resident;
     let memory = Figure::new("largest process: resident", "MiB", memory);
     section.add(memory.against(peer).goal(MEMORY_GOAL));
-    let what = format!("six idle processes over {} s", schedule.idle.as_secs());
-    section.add(Figure::new(what, "% of a core", used).goal(CPU_GOAL));
+    let label = format!("six idle processes over {} s", schedule.idle.as_secs());
+    section.add(Figure::new(label, "% of a core", cpu_percent).goal(CPU_GOAL));
     Ok(vec![section])
 }
 
 /// Starts the leader and the peer in turn. Returns the times of each, in milliseconds.
 async fn starts(schedule: Schedule) -> anyhow::Result<[Vec<f64>; 2]> {
-    let (mut ours, mut peer) = (Vec::new(), Vec::new());
+    let (mut overlay, mut peer) = (Vec::new(), Vec::new());
     for _ in 0..schedule.starts {
         let addresses: [SocketAddr; 6] = free_addresses();
         let address = addresses[0];
-        ours.push(start_time(start_ours(0, &addresses)?, address).await?);
+        overlay.push(start_time(start_overlay(0, &addresses)?, address).await?);
         peer.push(start_time(PeerServer::Health { address }.start()?, address).await?);
     }
-    Ok([ours, peer])
+    Ok([overlay, peer])
 }
 
 async fn start_time(mut process: Process, address: SocketAddr) -> anyhow::Result<f64> {

@@ -18,8 +18,8 @@ const _: () = assert!(PAYLOAD.len() == 64);
 
 /// Measure the overlay, and print each figure beside that of a peer measured in the same run
 ///
-/// All processes listen on loopback and end with the benchmark. It fails only when something cannot
-/// be measured, whatever the verdicts.
+/// All processes listen on loopback and exit with the benchmark. It fails only when something
+/// cannot be measured, whatever the verdicts.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {

@@ -5,7 +5,7 @@ use testing::bench::figures::{Figure, Goal, Section};
 
 use super::Schedule;
 use super::clients::Clients;
-use super::cluster::{Cluster, start_ours};
+use super::cluster::{Cluster, start_overlay};
 use super::throughput::add_latencies;
 
 /// The number of clients with the best rate.
@@ -14,21 +14,21 @@ const BEST: usize = 64;
 const TOO_MANY: usize = 600;
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let cluster = Cluster::start(start_ours).await?;
-    let mut ours = Clients::start("600 in flight", &cluster, TOO_MANY, schedule).await?;
+    let cluster = Cluster::start(start_overlay).await?;
+    let mut overloaded = Clients::start("600 in flight", &cluster, TOO_MANY, schedule).await?;
     let mut best = Clients::start("64 in flight", &cluster, BEST, schedule).await?;
     for _ in 0..schedule.rounds {
-        ours.round(schedule).await?;
+        overloaded.round(schedule).await?;
         best.round(schedule).await?;
     }
     let title = "overload: 600 in flight, which wait when they are rejected";
     let mut section = Section::new(title, "ours with 64 in flight");
-    let responses = ours.rounds.compare_with(&best.rounds, "complete responses");
+    let responses = overloaded.rounds.compare_with(&best.rounds, "complete responses");
     section.add(responses.goal(Goal::RatioAtLeast(0.9)));
-    add_latencies(&mut section, &ours, &best);
-    let sum = ours.rounds.sum();
+    add_latencies(&mut section, &overloaded, &best);
+    let sum = overloaded.rounds.sum();
     section.add(Figure::new("rejected", "per second", sum.rejected as f64 / sum.seconds));
-    section.note(ours.note());
+    section.note(overloaded.note());
     section.note(best.note());
     Ok(vec![section])
 }

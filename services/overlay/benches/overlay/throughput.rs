@@ -1,12 +1,12 @@
 //! Requests through A to all six processes: rate, latency, and the resources that they use. Rounds
-//! of ours and of the relay alternate.
+//! of the overlay and of the relay alternate.
 
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::usage::largest_memory;
 
 use super::Schedule;
 use super::clients::Clients;
-use super::cluster::{Cluster, start_ours, start_relay};
+use super::cluster::{Cluster, start_overlay, start_relay};
 
 /// The numbers of clients, with a section for each.
 const IN_FLIGHT: [usize; 4] = [1, 16, 64, 100];
@@ -14,11 +14,12 @@ const IN_FLIGHT: [usize; 4] = [1, 16, 64, 100];
 const GOAL_IN_FLIGHT: usize = 64;
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let (ours, peer) = (Cluster::start(start_ours).await?, Cluster::start(start_relay).await?);
+    let (overlay, peer) =
+        (Cluster::start(start_overlay).await?, Cluster::start(start_relay).await?);
     let mut sections = Vec::new();
     for in_flight in IN_FLIGHT {
         let mut sides = [
-            Clients::start("ours", &ours, in_flight, schedule).await?,
+            Clients::start("ours", &overlay, in_flight, schedule).await?,
             Clients::start("the relay", &peer, in_flight, schedule).await?,
         ];
         for _ in 0..schedule.rounds {
@@ -29,8 +30,8 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
         sections.push(section(in_flight, &sides));
     }
     let mut memory = Section::new("memory after that load", "the relay");
-    let (ours, peer) = (largest_memory(&ours.processes)?, largest_memory(&peer.processes)?);
-    let largest = Figure::new("largest process: resident", "MiB", ours.resident);
+    let (overlay, peer) = (largest_memory(&overlay.processes)?, largest_memory(&peer.processes)?);
+    let largest = Figure::new("largest process: resident", "MiB", overlay.resident);
     memory.add(largest.against(peer.resident));
     sections.push(memory);
     Ok(sections)
@@ -39,22 +40,22 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
 fn section(in_flight: usize, sides: &[Clients; 2]) -> Section {
     let title = format!("through A to all six and back, {in_flight} in flight, 64 bytes");
     let mut section = Section::new(title, "a bare tonic relay of unary calls");
-    let [ours, peer] = sides;
-    let requests = ours.rounds.compare_with(&peer.rounds, "requests");
+    let [overlay, peer] = sides;
+    let requests = overlay.rounds.compare_with(&peer.rounds, "requests");
     let is_goal = in_flight == GOAL_IN_FLIGHT;
     section.add(if is_goal { requests.goal(Goal::RatioAtLeast(1.0)) } else { requests });
-    add_latencies(&mut section, ours, peer);
-    let costs = [ours, peer].map(|side| side.rounds.cost_us());
+    add_latencies(&mut section, overlay, peer);
+    let costs = [overlay, peer].map(|side| side.rounds.cost_us());
     for (index, side_name) in ["the six", "the client"].into_iter().enumerate() {
-        let what = format!("CPU time per request, {side_name}");
-        section.add(Figure::new(what, "µs", costs[0][index]).against(costs[1][index]));
+        let label = format!("CPU time per request, {side_name}");
+        section.add(Figure::new(label, "µs", costs[0][index]).against(costs[1][index]));
     }
     sides.iter().for_each(|side| section.note(side.note()));
     section
 }
 
-pub(super) fn add_latencies(section: &mut Section, ours: &Clients, peer: &Clients) {
-    let latencies = [ours, peer].map(|side| side.rounds.sum().latency_ms([0.5, 0.99, 0.999]));
+pub(super) fn add_latencies(section: &mut Section, overlay: &Clients, peer: &Clients) {
+    let latencies = [overlay, peer].map(|side| side.rounds.sum().latency_ms([0.5, 0.99, 0.999]));
     for (index, name) in ["p50", "p99", "p99.9"].into_iter().enumerate() {
         let figure = Figure::new(format!("latency {name}"), "ms", latencies[0][index]);
         section.add(figure.against(latencies[1][index]));

@@ -77,7 +77,7 @@ pub enum Timer {
 /// A request of a local caller, with an id that the caller chose.
 #[derive(Debug)]
 pub enum Request {
-    /// Forwards a task that has passed these processes.
+    /// Forwards a task. The last field lists its hops.
     Forward(RequestId, Task, Vec<NodeId>),
     /// Cancels the request with this id.
     Cancel(RequestId),
@@ -141,11 +141,11 @@ struct ActiveRequest {
     queued: Duration,
     parent: Option<NodeId>,
     subrequests: Vec<Subrequest>,
-    /// The number of results that are still missing, including the local one.
+    /// The number of outstanding results, including the local one.
     pending: usize,
     /// The part that this process works on.
     local_part: Option<Range>,
-    /// The local result, and the initially missing processes and detours.
+    /// The local result, the detours, and the processes that were missing from the start.
     report: Report,
 }
 
@@ -305,8 +305,8 @@ impl Overlay {
 
     fn check_heartbeats(&mut self, out: &mut Outbox<Self>) {
         out.arm(Timer::Heartbeat, self.config.heartbeat);
-        let oldest = self.heartbeat_deadline();
-        let silent = self.neighbours.iter().filter(|(_, neighbour)| neighbour.last_heard < oldest);
+        let cutoff = self.heartbeat_deadline();
+        let silent = self.neighbours.iter().filter(|(_, neighbour)| neighbour.last_heard < cutoff);
         for peer in silent.map(|(&id, _)| id).collect::<Vec<_>>() {
             self.mark_down(peer, out);
         }
@@ -328,7 +328,7 @@ impl Overlay {
         out.send(peer, message);
     }
 
-    /// Returns the time after which a neighbour must have sent a message to count as alive.
+    /// Returns the cutoff time: a neighbour that was last heard before it counts as down.
     fn heartbeat_deadline(&self) -> Duration {
         self.now.saturating_sub(self.config.failure_timeout)
     }
@@ -342,7 +342,7 @@ impl Overlay {
             Message::Heartbeat { two_way: true } => {
                 neighbour.availability = Availability::Alive;
                 out.notify(Notification::Event(Event::Up(from)));
-                // It may still count this process as down.
+                // The neighbour may still count this process as down.
                 self.send_heartbeat(from, out);
             }
             Message::Leaving if neighbour.availability == Availability::Alive => {
@@ -506,8 +506,8 @@ impl Overlay {
         }
     }
 
-    /// Reports a part as missing if no neighbour can process it. The reason is a missing neighbour,
-    /// or this process if it has no suitable neighbours.
+    /// Reports a part as missing if no neighbour can process it. The part is attributed to the
+    /// first missing neighbour, or else to this process.
     fn report_missing_part(&self, report: &mut Report, part: Range) {
         if let Some(missing) = report.missing.first_mut() {
             missing.part = Some(part);
@@ -607,8 +607,8 @@ impl Overlay {
             match subrequest.outcome.unwrap_or(Err(Reason::TimedOut)) {
                 Ok(response) => report.merge(response),
                 Err(reason) => {
-                    let split = active.operation != Operation::Process;
-                    let part = split.then_some(subrequest.range);
+                    let is_split = active.operation != Operation::Process;
+                    let part = is_split.then_some(subrequest.range);
                     report.missing.push(Missing { process: subrequest.peer, reason, part });
                 }
             }
@@ -650,7 +650,7 @@ impl Overlay {
 
     // Expired and cancelled requests.
 
-    /// Ends an expired request: a queued one fails, and an active one returns its partial result.
+    /// Handles a deadline: a queued request fails, and an active one returns its partial result.
     fn expire(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         if let Some(active) = self.active_requests.get_mut(&request_id) {
             if active.local_part.is_some() {
@@ -713,7 +713,7 @@ impl Overlay {
     }
 }
 
-/// Reserves some time, so that the response arrives within the timeout.
+/// Returns the timeout minus a margin, so that the response arrives in time.
 fn reserve_response_time(timeout: Duration) -> Duration {
     timeout - (timeout / 10).min(Duration::from_millis(25))
 }

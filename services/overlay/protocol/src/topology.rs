@@ -93,8 +93,8 @@ impl Topology {
         if info.role == Role::Leader { Teams::BOTH } else { info.team.into() }
     }
 
-    /// Whether a process can serve a team: a leader serves all, a team leader those of its
-    /// neighbouring workers, and a worker its own.
+    /// Whether a process can serve a team: a leader serves all, a team leader its own and those of
+    /// its neighbouring workers, and a worker its own.
     pub fn serves(&self, id: NodeId, team: Team) -> bool {
         let info = self.process(id);
         match info.role {
@@ -168,23 +168,25 @@ impl Topology {
         plan: &mut Plan,
     ) {
         for team in Team::ALL {
-            let leads = |id: &NodeId| {
+            let leads_team = |id: &NodeId| {
                 let info = self.process(*id);
                 info.role == Role::TeamLeader && info.team == team
             };
-            if wanted.keys().any(leads) || !down.iter().any(leads) {
+            if wanted.keys().any(leads_team) || !down.iter().any(leads_team) {
                 continue;
             }
             let through = self.process(me).neighbours.iter().copied().find(|&next| {
                 let is_usable = alive(next) && !hops.contains(&next);
-                let leads = self.process(next).role == Role::TeamLeader;
-                is_usable && leads && self.workers(next, team.into()).any(|id| !hops.contains(&id))
+                let is_team_leader = self.process(next).role == Role::TeamLeader;
+                is_usable
+                    && is_team_leader
+                    && self.workers(next, team.into()).any(|id| !hops.contains(&id))
             });
             let Some(through) = through else { continue };
             wanted.entry(through).or_default().insert(team);
             plan.detours.push(Detour { team, through });
             let mut unreached = BTreeSet::new();
-            for &leader in down.iter().filter(|id| leads(id)) {
+            for &leader in down.iter().filter(|id| leads_team(id)) {
                 unreached.extend(self.workers(leader, team.into()));
             }
             for worker in self.workers(through, team.into()) {

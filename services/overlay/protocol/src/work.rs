@@ -118,8 +118,8 @@ impl Debug for Part {
 }
 
 impl Part {
-    /// Digests are split at multiples of this many bytes. This is a subtree of the hash that uses
-    /// its vector instructions well.
+    /// Digests are split at multiples of this many bytes. A subtree of this size is large enough
+    /// for the SIMD code of BLAKE3.
     pub const DIGEST_BLOCK_SIZE: u64 = 16 * 1024;
 
     /// Creates a part with the whole payload.
@@ -132,7 +132,7 @@ impl Part {
         Range { offset: self.offset, length: self.bytes.len() as u64 }
     }
 
-    /// Splits it into consecutive parts in proportion to the weights. Some may be empty. For
+    /// Splits this part into consecutive parts in proportion to the weights. Some may be empty. For
     /// [`Operation::Process`], each part is the whole.
     pub fn split(&self, operation: Operation, weights: &[usize]) -> Vec<Self> {
         let sum: usize = weights.iter().sum();
@@ -159,8 +159,8 @@ impl Part {
 
     /// Returns the first position at or after `target` that does not split a word.
     fn word_boundary(&self, target: usize) -> usize {
-        let inside = target > 0 && !self.bytes[target - 1].is_ascii_whitespace();
-        if !inside {
+        let is_inside_word = target > 0 && !self.bytes[target - 1].is_ascii_whitespace();
+        if !is_inside_word {
             return target;
         }
         let rest = &self.bytes[target..];
@@ -183,7 +183,7 @@ pub struct Task {
     /// The teams that take part.
     pub teams: Teams,
     /// Whether a team without an available leader may be reached through another team leader. The
-    /// compat service cannot report this, so it does not allow it.
+    /// compat service forbids detours, because it cannot report them.
     pub detour: bool,
     /// The part of the payload.
     pub part: Part,

@@ -17,18 +17,19 @@ impl Client {
         team: Team,
         deadline: Duration,
     ) -> Result<Response, Error> {
-        let lacks = |what| {
+        let unsupported = |feature| {
             Error::Invalid(format!(
-                "this is a legacy server, and the compat protocol has no {what}"
+                "this is a legacy server, and the compat protocol has no {feature}"
             ))
         };
         if operation != Operation::Process {
-            return Err(lacks("other operation than `process`"));
+            return Err(unsupported("other operation than `process`"));
         }
         if team != Team::Unspecified {
-            return Err(lacks("choice of the team"));
+            return Err(unsupported("choice of the team"));
         }
-        let payload = str::from_utf8(payload).map_err(|_| lacks("other payload than UTF-8"))?;
+        let payload =
+            str::from_utf8(payload).map_err(|_| unsupported("other payload than UTF-8"))?;
         let message = compat::Request { payload: payload.to_owned(), hops: Vec::new() };
         let response = self.compat.clone().forward(request(message, deadline)).await?;
         let result = response.into_inner().result;
@@ -52,7 +53,7 @@ impl Client {
 
 /// The processes that a result such as `A|B|C-processed;B-processed` should name, but does not.
 /// The compat protocol silently omits a failed process, so this compares the result with the
-/// built-in configuration, from the process that the result begins with.
+/// built-in configuration, starting at the first process in the result.
 fn omitted(result: &str) -> Vec<String> {
     let config = Config::read(None).expect("the built-in configuration is valid");
     let named = result.split(['|', ';']).map(|part| part.trim_end_matches("-processed"));

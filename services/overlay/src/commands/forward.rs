@@ -82,10 +82,10 @@ impl Forward {
             }
         })?;
         // Scripts must not mistake a partial result for a complete one.
-        let mark = if response.complete { "" } else { "incomplete: " };
+        let prefix = if response.complete { "" } else { "incomplete: " };
         let mut json = json!(response);
         json["team"] = json!(self.team);
-        session.respond(format!("{mark}{}", response.result), json).await;
+        session.respond(format!("{prefix}{}", response.result), json).await;
         for line in details(&response) {
             session.progress(line).await;
         }
@@ -137,10 +137,10 @@ fn details(response: &Response) -> Vec<String> {
     response.visits.iter().map(visit).chain(detours).chain(missing).collect()
 }
 
-/// The number of processes between this one and the client.
+/// The number of processes between `process` and the client.
 fn depth(response: &Response, process: &str) -> usize {
     let mut next = process;
-    // The limit ends a cycle.
+    // The bound prevents an endless loop if the parents form a cycle.
     (0..response.visits.len())
         .take_while(|_| {
             let visit = response.visits.iter().find(|visit| visit.process == next);

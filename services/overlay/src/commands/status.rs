@@ -20,7 +20,7 @@ pub(super) struct Status {
     /// Ids of processes, or addresses as HOST:PORT [default: all]
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
-    /// Repeat it at this interval, until it is cancelled
+    /// Repeat at this interval until Ctrl-C
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "1")]
     watch: Option<f64>,
 }
@@ -166,7 +166,7 @@ fn table(states: &[State]) -> String {
     table.to_string()
 }
 
-/// The row of a legacy server, with a dash for the metrics that it lacks.
+/// The row of a legacy server, with a dash for each metric that it lacks.
 fn compat_row(address: &str, metrics: &CompatMetrics) -> [Cell; 10] {
     [
         (&metrics.process_id).into(),

@@ -14,7 +14,7 @@ use crate::{PAYLOAD_LIMIT, work};
 
 /// The longest time that one request may take without `--timeout`. Only a failure takes so long.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// The same for a legacy server, whose requests are small.
+/// The deadline for a legacy server, whose requests are small.
 const COMPAT_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Run the system test; exit with 1 if a step fails
@@ -46,7 +46,9 @@ impl Test {
         if is_native {
             let many = concurrent(client, deadline, 1_000, 64);
             results.push(step(session, "1,000 requests, 64 at once", many).await);
-            results.push(step(session, "digest of 8 MiB", large(client, deadline)).await);
+            results.push(
+                step(session, "digest of 8 MiB", digest_largest_payload(client, deadline)).await,
+            );
         }
         let (steps, failed) = (results.len(), results.iter().filter(|passed| !**passed).count());
         let text = format!("{steps} steps, {failed} failed, {:.1?}", started.elapsed());
@@ -59,14 +61,14 @@ impl Test {
 async fn step(session: &Session, name: &str, work: impl Future<Output = Result<String>>) -> bool {
     let started = Instant::now();
     let result = work.await;
-    let (took, passed) = (started.elapsed(), result.is_ok());
+    let (duration, passed) = (started.elapsed(), result.is_ok());
     let mark = match passed {
         true => paint(Colour::Green, "ok    "),
         false => paint(Colour::Red, "FAILED"),
     };
     let detail = result.unwrap_or_else(|error| format!("{error:#}"));
     let json = json!({ "step": name, "passed": passed, "detail": detail });
-    session.respond(format!("{mark} {name}: {detail} ({took:.1?})"), json).await;
+    session.respond(format!("{mark} {name}: {detail} ({duration:.1?})"), json).await;
     passed
 }
 
@@ -144,8 +146,8 @@ async fn concurrent(
     Ok(format!("{count} equal responses, {rate:.0} per second"))
 }
 
-/// Sends the largest payload, and compares its digest with one that is computed here.
-async fn large(client: &Client, deadline: Duration) -> Result<String> {
+/// Sends the largest payload, and compares its digest with a locally computed one.
+async fn digest_largest_payload(client: &Client, deadline: Duration) -> Result<String> {
     let line = b"the quick brown fox jumps over the lazy dog\n";
     let payload: Vec<u8> = line.iter().copied().cycle().take(PAYLOAD_LIMIT).collect();
     let expected = work::digest_text(&payload);

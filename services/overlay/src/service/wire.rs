@@ -49,13 +49,13 @@ pub(crate) fn hops(names: &[String], topology: &Topology) -> Parsed<Vec<NodeId>>
         let reason = format!("{} of them, but there are only {max} processes", names.len());
         return Err(field_error("hops", reason));
     }
-    let known = |(index, name): (usize, &String)| {
+    let resolve = |(index, name): (usize, &String)| {
         let short: String = name.chars().take(40).collect();
         let unknown =
             || field_error(&format!("hops[{index}]"), format!("there is no process {short}"));
         topology.named(name).ok_or_else(unknown)
     };
-    names.iter().enumerate().map(known).collect()
+    names.iter().enumerate().map(resolve).collect()
 }
 
 pub(super) fn micros(time: Duration) -> u64 {
@@ -89,9 +89,9 @@ fn check_processes<'a>(
     processes: impl Iterator<Item = &'a NodeId>,
     topology: &Topology,
 ) -> Result<(), &'static str> {
-    let mut left = MENTIONS_LIMIT * topology.processes.len();
+    let mut remaining = MENTIONS_LIMIT * topology.processes.len();
     for process in processes {
-        left = left.checked_sub(1).ok_or("it names too many processes")?;
+        remaining = remaining.checked_sub(1).ok_or("it names too many processes")?;
         topology.processes.get(process).ok_or("it names an unknown process")?;
     }
     Ok(())

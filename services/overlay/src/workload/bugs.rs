@@ -19,26 +19,32 @@ pub(super) static BUGS: &[InjectedBug] = &[
         name: "hide-missing",
         about: "A response does not name the processes that are missing",
         run: |seed| {
-            simulate::<Hosts>(seed, Mutation { effects: hide_missing, ..Mutation::default() })
+            simulate::<OverlayModel>(
+                seed,
+                Mutation { effects: hide_missing, ..Mutation::default() },
+            )
         },
     },
     InjectedBug {
         name: "hide-detours",
         about: "A response does not report that another team leader took part",
         run: |seed| {
-            simulate::<Hosts>(seed, Mutation { effects: hide_detours, ..Mutation::default() })
+            simulate::<OverlayModel>(
+                seed,
+                Mutation { effects: hide_detours, ..Mutation::default() },
+            )
         },
     },
     InjectedBug {
         name: "old-configuration",
         about: "The leader of the pink team has a configuration without the worker F",
-        run: |seed| simulate::<Hosts<true>>(seed, Mutation::default()),
+        run: |seed| simulate::<OverlayModel<true>>(seed, Mutation::default()),
     },
     InjectedBug {
         name: "keep-first-result",
         about: "A team leader passes on only the first of its results",
         run: |seed| {
-            simulate::<Hosts>(seed, Mutation { effects: keep_first, ..Mutation::default() })
+            simulate::<OverlayModel>(seed, Mutation { effects: keep_first, ..Mutation::default() })
         },
     },
 ];
@@ -72,13 +78,13 @@ fn keep_first(_: &Overlay, mut effects: Vec<Effect<Overlay>>) -> Vec<Effect<Over
 
 /// Processes A to F and their clients in the simulator.
 #[derive(Default)]
-struct Hosts<const HAS_OLD_CONFIGURATION: bool = false>;
+struct OverlayModel<const HAS_OLD_CONFIGURATION: bool = false>;
 
 fn name(process: NodeId) -> String {
     Topology::two_hosts().process(process).name.clone()
 }
 
-impl<const HAS_OLD_CONFIGURATION: bool> Model for Hosts<HAS_OLD_CONFIGURATION> {
+impl<const HAS_OLD_CONFIGURATION: bool> Model for OverlayModel<HAS_OLD_CONFIGURATION> {
     type Protocol = Overlay;
 
     const NODES: u64 = 6;
@@ -155,7 +161,7 @@ mod tests {
     #[test]
     fn checker_finds_every_injected_bug_and_nothing_else() {
         fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
-            simulate::<Hosts>(seed, Mutation::default())
+            simulate::<OverlayModel>(seed, Mutation::default())
         });
     }
 }

@@ -21,11 +21,11 @@ use testing::wait::until;
 #[tokio::test]
 async fn invalid_settings_are_named_with_a_remedy() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let here = taken.local_addr().unwrap().to_string();
-    let moved = [("OVERLAY_ADDRESSES", format!("A={here}"))];
-    let in_use = start('A', &moved).expect_failure(TIMEOUT).await;
+    let address = taken.local_addr().unwrap().to_string();
+    let addresses = [("OVERLAY_ADDRESSES", format!("A={address}"))];
+    let in_use = start('A', &addresses).expect_failure(TIMEOUT).await;
     assert!(
-        in_use.contains(&here) && in_use.contains("another process uses this port"),
+        in_use.contains(&address) && in_use.contains("another process uses this port"),
         "{in_use}"
     );
     for (id, variables, expected) in [
@@ -52,11 +52,11 @@ async fn invalid_settings_are_named_with_a_remedy() {
 async fn invalid_requests_name_the_field() {
     let cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
     let mut client = OverlayServiceClient::new(cluster.channel('A').await);
-    let good = || pb::ForwardRequest { payload: "x".into(), ..pb::ForwardRequest::default() };
+    let valid = || pb::ForwardRequest { payload: "x".into(), ..pb::ForwardRequest::default() };
     let too_large = vec![0; (8 << 20) + 1];
     for (field, request) in [
-        ("hops[1]", pb::ForwardRequest { hops: vec!["B".into(), "Q".into()], ..good() }),
-        ("payload", pb::ForwardRequest { payload: too_large.into(), ..good() }),
+        ("hops[1]", pb::ForwardRequest { hops: vec!["B".into(), "Q".into()], ..valid() }),
+        ("payload", pb::ForwardRequest { payload: too_large.into(), ..valid() }),
     ] {
         let status = client.forward(request).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{field}: {status}");
@@ -67,18 +67,18 @@ async fn invalid_requests_name_the_field() {
     let (payload, operation) = (vec![7; 8 << 20], pb::Operation::Digest.into());
     let digest = overlay::work::digest_text(&payload);
     let (payload, timeout_ms) = (payload.into(), Some(60_000));
-    let largest = pb::ForwardRequest { payload, operation, timeout_ms, ..good() };
+    let largest = pb::ForwardRequest { payload, operation, timeout_ms, ..valid() };
     assert_eq!(client.forward(largest).await.unwrap().into_inner().result, digest);
-    let past = pb::ForwardRequest { timeout_ms: Some(0), ..good() };
+    let past = pb::ForwardRequest { timeout_ms: Some(0), ..valid() };
     assert_eq!(client.forward(past).await.unwrap_err().code(), Code::DeadlineExceeded);
-    let huge = pb::ForwardRequest { payload: vec![0; 20 << 20].into(), ..good() };
+    let huge = pb::ForwardRequest { payload: vec![0; 20 << 20].into(), ..valid() };
     assert_eq!(client.forward(huge).await.unwrap_err().code(), Code::OutOfRange);
     let mut worker = OverlayServiceClient::new(cluster.channel('C').await);
-    let pink = pb::ForwardRequest { team: pb::Team::Pink.into(), ..good() };
+    let pink = pb::ForwardRequest { team: pb::Team::Pink.into(), ..valid() };
     let status = worker.forward(pink).await.unwrap_err();
     assert!(status.message().contains("C does not serve pink"), "{status}");
     // Processes in forged hops are skipped, and reported as missing.
-    let forged = pb::ForwardRequest { hops: vec!["B".into()], ..good() };
+    let forged = pb::ForwardRequest { hops: vec!["B".into()], ..valid() };
     let response = client.forward(forged).await.unwrap().into_inner();
     assert_eq!(response.result, "A|E|F-processed;D-processed;E-processed");
     assert_eq!(response.missing[0].process_id, "B");
@@ -88,7 +88,7 @@ async fn invalid_requests_name_the_field() {
 #[tokio::test]
 async fn links_are_accepted_only_from_neighbours() {
     let cluster = Cluster::start(&[]).await;
-    let introduction = Handshake {
+    let handshake = Handshake {
         system: "overlay".into(),
         version: 1,
         cluster: "A,B,C,D,E,F".into(),
@@ -97,7 +97,7 @@ async fn links_are_accepted_only_from_neighbours() {
         to: 1,
         ..Handshake::default()
     };
-    assert_eq!(rejection(cluster.address('A'), &introduction).await, "NOT_A_NEIGHBOUR");
+    assert_eq!(rejection(cluster.address('A'), &handshake).await, "NOT_A_NEIGHBOUR");
 }
 
 #[tokio::test]
@@ -154,10 +154,10 @@ async fn incomplete_request_times_out() {
     let mut cluster = Cluster::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
     let mut client = tonic::client::Grpc::new(cluster.channel('A').await);
     client.ready().await.unwrap();
-    let nothing = tonic::Request::new(tokio_stream::pending::<Request>());
+    let empty_stream = tonic::Request::new(tokio_stream::pending::<Request>());
     let path = PathAndQuery::from_static("/OverlayNode/Forward");
     let codec = ProstCodec::<Request, Response>::default();
-    let calling = client.client_streaming(nothing, path, codec);
+    let calling = client.client_streaming(empty_stream, path, codec);
     let response = tokio::time::timeout(TIMEOUT, calling).await.expect("the server times out");
     assert_eq!(response.unwrap_err().code(), Code::DeadlineExceeded);
     cluster.process('A').signal(rustix::process::Signal::TERM);

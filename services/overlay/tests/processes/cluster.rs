@@ -52,8 +52,8 @@ impl Cluster {
         directory: Option<&Path>,
     ) -> Self {
         let addresses: BTreeMap<_, _> = ('A'..='F').map(|id| (id, free_address())).collect();
-        let moved: String = addresses.iter().map(|(id, at)| format!("{id}={at},")).collect();
-        let mut all = vec![("OVERLAY_ADDRESSES", moved)];
+        let address_list: String = addresses.iter().map(|(id, at)| format!("{id}={at},")).collect();
+        let mut all = vec![("OVERLAY_ADDRESSES", address_list)];
         all.extend(variables.iter().map(|(name, value)| (*name, (*value).to_owned())));
         let tls = directory.map(Path::to_owned);
         let mut cluster = Self { addresses, variables: all, processes: BTreeMap::new(), tls };

@@ -1,4 +1,4 @@
-//! Our commands with a legacy server, which has only the service of the course document
+//! The commands with a legacy server, which has only the service of the course document
 //! (`docs/origin.md`).
 
 use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
@@ -9,7 +9,7 @@ use tonic::Status;
 
 const COMPLETE: &str = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed";
 
-/// The payload chooses the result.
+/// A legacy server whose result depends on the payload.
 struct LegacyServer;
 
 #[tonic::async_trait]

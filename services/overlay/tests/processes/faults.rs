@@ -24,8 +24,8 @@ const FAST_FAILURE_DETECTION: [(&str, &str); 3] = [
 async fn partition_is_reported_and_heals() {
     let cluster = Cluster::start(&FAST_FAILURE_DETECTION).await;
     let mut watcher = ObserveServiceClient::new(cluster.channel('A').await);
-    let mut seen = watcher.watch(WatchRequest::default()).await.unwrap().into_inner();
-    let first = seen.message().await.unwrap().unwrap();
+    let mut updates = watcher.watch(WatchRequest::default()).await.unwrap().into_inner();
+    let first = updates.message().await.unwrap().unwrap();
     assert_eq!((first.role.as_str(), first.node.as_str()), ("overlay-leader", "A"));
     let Some(Payload::View(view)) = first.payload else { panic!("the view comes first") };
     assert!(view.contains("\"role\":\"leader\""), "{view}");
@@ -39,7 +39,7 @@ async fn partition_is_reported_and_heals() {
     cluster.until(|response| response.detours.iter().any(|detour| detour.through == "B")).await;
     let event = async {
         loop {
-            match seen.message().await.unwrap().unwrap().payload {
+            match updates.message().await.unwrap().unwrap().payload {
                 Some(Payload::Event(event)) if event == "lost the connection to E" => return,
                 _ => (),
             }

@@ -30,7 +30,7 @@ async fn legacy_client_gets_the_compat_response() {
     assert_eq!(worker.forward(request).await.unwrap().into_inner().result, "F-processed");
 }
 
-/// The compat response has no field for detours, so it does not use them.
+/// The compat response has no field for detours, so the compat service takes none.
 #[tokio::test]
 async fn legacy_client_gets_no_detour_around_a_failed_leader() {
     let mut cluster = Cluster::start(&[]).await;

@@ -29,11 +29,11 @@ async fn open_connections_do_not_prevent_the_shutdown() {
     // The health status changes before the connection is closed.
     let status = statuses.message().await.unwrap().unwrap().status();
     assert_eq!(status, ServingStatus::NotServing);
-    let ended = cluster.process('A').wait_for_exit(TIMEOUT).await;
-    assert!(ended.success(), "{ended}: {}", cluster.process('A').log());
+    let exit_status = cluster.process('A').wait_for_exit(TIMEOUT).await;
+    assert!(exit_status.success(), "{exit_status}: {}", cluster.process('A').log());
 }
 
-/// F works for a process that is stopped. The response must be complete.
+/// A leader gets SIGTERM while it waits for F. The response must still be complete.
 #[tokio::test]
 async fn leaders_finish_open_requests_at_shutdown() {
     for id in ['E', 'A'] {
@@ -46,8 +46,8 @@ async fn assert_finishes_open_request(id: char) {
     let client = cluster.client('A').await;
     cluster.process('F').signal(Signal::STOP);
     let pending = process_many(&client, 1).remove(0);
-    let last = cluster.client('E').await;
-    while last.metrics(TIMEOUT).await.unwrap().active == 0 {
+    let team_leader = cluster.client('E').await;
+    while team_leader.metrics(TIMEOUT).await.unwrap().active == 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     cluster.process(id).signal(Signal::TERM);

@@ -58,8 +58,8 @@ async fn failed_call_records_its_error_and_health_checks_create_no_spans() {
     let cluster = Cluster::start(&[(TRACES, &collector.url())]).await;
     let mut client = OverlayServiceClient::new(cluster.channel('A').await);
     let (span, trace, root) = caller(8);
-    let wrong = pb::ForwardRequest { operation: 99, ..<_>::default() };
-    let status = span.scope(client.forward(wrong)).await.expect_err("no such operation");
+    let invalid = pb::ForwardRequest { operation: 99, ..<_>::default() };
+    let status = span.scope(client.forward(invalid)).await.expect_err("no such operation");
     let enough = |spans: &[_]| (!spans.is_empty()).then_some(());
     let (_, spans) = collector.until(&trace, enough).await;
     let [failed] = children_named(&spans, &root, FORWARD)[..] else { panic!("{spans:#?}") };
@@ -68,8 +68,8 @@ async fn failed_call_records_its_error_and_health_checks_create_no_spans() {
     // A request without a trace starts one. The cluster sent such requests at the start.
     let spans = collector.spans();
     assert!(spans.iter().any(|span| span.parent.is_empty() && span.name == FORWARD));
-    let quiet = ["grpc.health", "Observe", "/Link"];
-    assert!(!spans.iter().any(|span| quiet.iter().any(|name| span.name.contains(name))));
+    let untraced = ["grpc.health", "Observe", "/Link"];
+    assert!(!spans.iter().any(|span| untraced.iter().any(|name| span.name.contains(name))));
 }
 
 #[tokio::test]
@@ -89,17 +89,17 @@ async fn missing_collector_is_logged_once() {
         let mut client = OverlayServiceClient::new(channel.clone());
         client.get_metrics(pb::GetMetricsRequest {}).await.unwrap();
     };
-    let lines = |process: &Process, text: &str| process.log().matches(text).count();
+    let count_in_log = |process: &Process, text: &str| process.log().matches(text).count();
     until(&worker, async || {
         send().await;
-        (lines(&worker, "cannot export") >= 2).then_some(())
+        (count_in_log(&worker, "cannot export") >= 2).then_some(())
     })
     .await;
-    let again = Collector::start_at(&collector);
+    let late_collector = Collector::start_at(&collector);
     until(&worker, async || {
         send().await;
-        let is_back = lines(&worker, "exporting traces again") == 1;
-        (is_back && !again.spans().is_empty()).then_some(())
+        let is_back = count_in_log(&worker, "exporting traces again") == 1;
+        (is_back && !late_collector.spans().is_empty()).then_some(())
     })
     .await;
     let log = worker.log();

@@ -55,9 +55,9 @@ struct Master {
     id: &'static str,
     registration: u64,
     epoch: u64,
-    /// The index of the last result when the epoch began, or of its own last one.
+    /// The index of the last result that this master knows of.
     last: u64,
-    /// It does nothing before this step.
+    /// The step at which its pause ends.
     paused_until: u64,
 }
 
@@ -114,8 +114,8 @@ fn send_heartbeat(master: &mut Master, state: &mut RegistryState, now: Instant) 
     }
 }
 
-/// Lets an active master report its next result. Returns the call that a client which follows the
-/// results would record.
+/// Lets an active master report its next result. Returns the operation that a client would record
+/// when it sees the result.
 fn report(
     master: &mut Master,
     state: &mut RegistryState,

@@ -27,9 +27,9 @@ impl Clients {
         &self,
         operation: Operation,
         clients: usize,
-        length: Duration,
+        duration: Duration,
     ) -> anyhow::Result<Tally> {
-        let end = Instant::now() + length;
+        let end = Instant::now() + duration;
         let mut running = JoinSet::new();
         for client in 0..clients {
             // The same keys in every run.
@@ -37,7 +37,7 @@ impl Clients {
             let keys = std::iter::repeat_with(move || random.random_range(0..KEYS));
             running.spawn(send(self.0.clone(), client, operation, keys, Some(end)));
         }
-        Tally::collect(running, length).await
+        Tally::collect(running, duration).await
     }
 
     /// Puts this many keys, each once.

@@ -103,7 +103,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn start_node(&self, index: usize) -> anyhow::Result<Process> {
-        // The kernel kills the node when this program is killed and cannot do it.
+        // The kernel kills the node if this program dies without cleaning up.
         let mut command = Command::new("setpriv");
         command.env_clear().args(["--pdeathsig", "KILL", "--"]);
         let directory = self.directory.path().join(index.to_string());
@@ -145,15 +145,16 @@ impl<'a> Cluster<'a> {
         Clients(nodes.iter().map(connection).collect())
     }
 
-    /// Sends a put to these nodes in turn until one acknowledges it. Returns when that was.
+    /// Sends a put to these nodes in turn until one acknowledges it. Returns the time of the
+    /// acknowledgement.
     pub(super) async fn put_acknowledged(&mut self, nodes: &[usize]) -> anyhow::Result<Instant> {
         let started = Instant::now();
-        let mut last = String::from("no response");
+        let mut last_failure = String::from("no response");
         for &node in nodes.iter().cycle() {
             match tokio::time::timeout(ATTEMPT_DEADLINE, self.connections[node].put(key(0))).await {
                 Ok(Ok(())) => return Ok(Instant::now()),
                 Ok(Err(status)) => {
-                    last = status.to_string();
+                    last_failure = status.to_string();
                     self.processes[node].ensure_running()?;
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
@@ -164,14 +165,14 @@ impl<'a> Cluster<'a> {
             }
         }
         let name = self.kind.name();
-        anyhow::bail!("{name}: no put is acknowledged in {AGREEMENT_DEADLINE:?}: {last}")
+        anyhow::bail!("{name}: no put is acknowledged in {AGREEMENT_DEADLINE:?}: {last_failure}")
     }
 
-    /// Waits until all nodes have applied what any has, and agree on a leader. Returns its index.
+    /// Waits until all nodes have caught up and agree on a leader. Returns the leader's index.
     pub(super) async fn agreed_leader(&mut self) -> anyhow::Result<usize> {
         let started = Instant::now();
         let mut target = None;
-        let mut last = String::from("no response");
+        let mut last_failure = String::from("no response");
         while started.elapsed() < AGREEMENT_DEADLINE {
             for process in &mut self.processes {
                 process.ensure_running()?;
@@ -186,24 +187,24 @@ impl<'a> Cluster<'a> {
                         Some(at) if all.iter().all(|one| one.leader == all[at].leader) => {
                             return Ok(at);
                         }
-                        _ => last = format!("{all:?}"),
+                        _ => last_failure = format!("{all:?}"),
                     }
                 }
-                Ok(Err(status)) => last = status.to_string(),
-                Err(_) => last = format!("no response in {STATUS_DEADLINE:?}"),
+                Ok(Err(status)) => last_failure = status.to_string(),
+                Err(_) => last_failure = format!("no response in {STATUS_DEADLINE:?}"),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let name = self.kind.name();
-        anyhow::bail!("{name}: the nodes do not agree in {AGREEMENT_DEADLINE:?}: {last}")
+        anyhow::bail!("{name}: the nodes do not agree in {AGREEMENT_DEADLINE:?}: {last_failure}")
     }
 
     async fn status(&mut self) -> Result<Vec<NodeStatus>, tonic::Status> {
-        let mut all = Vec::with_capacity(NODES);
+        let mut statuses = Vec::with_capacity(NODES);
         for connection in &mut self.connections {
-            all.push(connection.status().await?);
+            statuses.push(connection.status().await?);
         }
-        Ok(all)
+        Ok(statuses)
     }
 
     pub(super) fn restart(&mut self, node: usize) -> anyhow::Result<()> {

@@ -10,12 +10,12 @@ use super::Schedule;
 use super::cluster::{Cluster, Kind, NODES, Setup};
 
 const GOAL: Goal = Goal::AtMost(350.0);
-const AIM: Goal = Goal::AtMost(250.0);
+const STRETCH_GOAL: Goal = Goal::AtMost(250.0);
 const KINDS: [Kind; 3] = [Kind::Ours, Kind::TunedEtcd, Kind::Etcd];
 /// Puts before the leader is killed, so that the client is connected.
 const PUTS_BEFORE: usize = 20;
 
-/// The clusters take turns.
+/// Measures the clusters in turn.
 pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut clusters = Vec::new();
     for kind in KINDS {
@@ -33,7 +33,7 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
     for (settings, peer) in [("at 50/300 ms", &spreads[1]), ("by default", &spreads[2])] {
         let what = format!("median of {}, the peer {settings}", schedule.kills);
         let figure = Figure::new(what, "ms", spreads[0].median).against(peer.median);
-        section.add(figure.goal(GOAL).stretch_goal(AIM));
+        section.add(figure.goal(GOAL).stretch_goal(STRETCH_GOAL));
     }
     for (kind, Spread { min, max, .. }) in KINDS.into_iter().zip(spreads) {
         section.note(format!("{}: {min:.0} to {max:.0} ms", kind.name()));

@@ -25,7 +25,7 @@ use self::cluster::Setup;
 
 /// Measure the replicated store, and print each figure beside that of etcd in the same run
 ///
-/// It needs etcd 3.4 or later. All nodes listen on loopback and end with the benchmark, which
+/// It needs etcd 3.4 or later. All nodes listen on loopback and exit with the benchmark, which
 /// removes their data. It fails only when something cannot be measured, whatever the results.
 #[derive(Debug, Parser)]
 struct Cli {

@@ -6,9 +6,9 @@ use testing::bench::usage::{Memory, largest_memory};
 use super::Schedule;
 use super::cluster::{Cluster, Kind, Setup};
 
-/// The goal and the aim for an idle node, in MiB.
+/// The goal and the stretch goal for an idle node, in MiB.
 const IDLE_GOALS: [f64; 2] = [12.0, 8.0];
-/// The goal and the aim for a node with all keys, in MiB.
+/// The goal and the stretch goal for a node with all keys, in MiB.
 const FULL_GOALS: [f64; 2] = [60.0, 40.0];
 
 /// Measures one cluster after the other.
@@ -17,13 +17,13 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
     let ours = idle_and_full(setup, Kind::Ours, schedule).await?;
     let peer = idle_and_full(setup, Kind::Etcd, schedule).await?;
     let full = format!("after {} puts of distinct keys", number(schedule.keys as f64));
-    for (index, (when, [goal, aim])) in
+    for (index, (when, [goal, stretch_goal])) in
         [("idle", IDLE_GOALS), (&full, FULL_GOALS)].into_iter().enumerate()
     {
         let (ours, peer) = (ours[index], peer[index]);
         let figure = Figure::new(format!("{when}: resident"), "MiB", ours.resident);
         let figure = figure.against(peer.resident);
-        section.add(figure.goal(Goal::AtMost(goal)).stretch_goal(Goal::AtMost(aim)));
+        section.add(figure.goal(Goal::AtMost(goal)).stretch_goal(Goal::AtMost(stretch_goal)));
         let figure = Figure::new(format!("{when}: PSS"), "MiB", ours.proportional);
         section.add(figure.against(peer.proportional));
     }

@@ -7,7 +7,7 @@ use super::Schedule;
 use super::cluster::{Cluster, Kind, Setup};
 
 const GOAL: Goal = Goal::AtMost(500.0);
-const AIM: Goal = Goal::AtMost(350.0);
+const STRETCH_GOAL: Goal = Goal::AtMost(350.0);
 
 /// The clusters take turns, and none runs while another starts.
 pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
@@ -25,6 +25,6 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
         median
     });
     let figure = Figure::new(format!("median of {}", schedule.starts), "ms", ours).against(peer);
-    section.add(figure.goal(GOAL).stretch_goal(AIM));
+    section.add(figure.goal(GOAL).stretch_goal(STRETCH_GOAL));
     Ok(vec![section])
 }

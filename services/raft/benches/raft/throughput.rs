@@ -9,15 +9,16 @@ use super::clients::{Clients, KEYS};
 use super::cluster::{Cluster, Kind, Setup};
 use super::connection::Operation;
 
-/// The work, the number of clients, and the goal and the aim for the ratio with all nodes.
+/// The operation, the number of clients, and the goal and the stretch goal for the ratio to etcd's
+/// rate when clients use all nodes.
 const LOADS: [(Operation, usize, f64, f64); 4] = [
     (Operation::Put, 1, 1.5, 2.0),
     (Operation::Put, 64, 2.0, 4.0),
     (Operation::Put, 256, 2.0, 4.0),
     (Operation::Get, 64, 3.0, 6.0),
 ];
-/// The aim for the better of our two rates, over etcd's leader alone.
-const BEST_AIM: Goal = Goal::RatioAtLeast(2.0);
+/// The stretch goal for the ratio of our better rate to etcd's rate with its leader alone.
+const BEST_STRETCH_GOAL: Goal = Goal::RatioAtLeast(2.0);
 const PERCENTILES: [(&str, f64); 2] = [("p50", 0.5), ("p99", 0.99)];
 
 /// The nodes that clients use.
@@ -38,7 +39,7 @@ struct Side {
 /// Measures each load with empty clusters.
 pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut sections = Vec::new();
-    for (operation, count, goal, aim) in LOADS {
+    for (operation, count, goal, stretch_goal) in LOADS {
         let name = if operation == Operation::Put { "put" } else { "get" };
         eprintln!("  {name}, clients: {count} …");
         let mut clusters = Vec::new();
@@ -68,7 +69,7 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
             }
         }
         let title = format!("linearizable {name}, clients: {count}, 64 bytes");
-        let mut section = section(title, &sides, (goal, aim));
+        let mut section = section(title, &sides, (goal, stretch_goal));
         for (cluster, leader) in &mut clusters {
             if cluster.agreed_leader().await? != *leader {
                 section.note(format!("{}: the leader changed meanwhile", cluster.kind.name()));
@@ -79,7 +80,7 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
     Ok(sections)
 }
 
-fn section(title: String, sides: &[Side], (goal, aim): (f64, f64)) -> Section {
+fn section(title: String, sides: &[Side], (goal, stretch_goal): (f64, f64)) -> Section {
     let mut section = Section::new(title, "etcd");
     let rounds = |kind, target| {
         let side = sides.iter().find(|side| (side.kind, side.target) == (kind, target));
@@ -90,7 +91,7 @@ fn section(title: String, sides: &[Side], (goal, aim): (f64, f64)) -> Section {
         let figure = pair[0].compare_with(pair[1], &format!("{name}: rate"));
         section.add(match target {
             Target::All => {
-                figure.goal(Goal::RatioAtLeast(goal)).stretch_goal(Goal::RatioAtLeast(aim))
+                figure.goal(Goal::RatioAtLeast(goal)).stretch_goal(Goal::RatioAtLeast(stretch_goal))
             }
             Target::Leader => figure,
         });
@@ -111,7 +112,7 @@ fn section(title: String, sides: &[Side], (goal, aim): (f64, f64)) -> Section {
     let peer = rounds(Kind::Etcd, Target::Leader).rate();
     let best = all.max(leader);
     let figure = Figure::new("our better rate over that of its leader", "per second", best);
-    section.add(figure.against(peer).stretch_goal(BEST_AIM));
+    section.add(figure.against(peer).stretch_goal(BEST_STRETCH_GOAL));
     for Side { kind, target, rounds, .. } in sides {
         let note = rounds.note("limited by the disk and the network's round trips");
         section.note(format!("{} to {target:?}: {note}", kind.name()));

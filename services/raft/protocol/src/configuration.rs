@@ -37,7 +37,8 @@ pub enum MemberRole {
 /// A membership change or a leadership transfer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConfChange {
-    /// Adds a member or updates its address. It votes once it has caught up, unless a learner.
+    /// Adds a member or updates its address. A new member votes once it has caught up, unless it is
+    /// a learner.
     Add(NodeId, Arc<str>, MemberRole),
     /// Makes a learner a voter, if it has caught up.
     Promote(NodeId),

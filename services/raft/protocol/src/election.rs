@@ -12,8 +12,8 @@ use crate::{
     RequestVoteResponse, Role, ServerEvent, Term, Timer,
 };
 
-/// The terms without a committed entry after which the election timeout grows. Fewer are usual, for
-/// example after a split vote.
+/// The election timeout grows after this many terms without a committed entry. A few such terms are
+/// normal, for example after a split vote.
 const FAILED_TERMS: u64 = 2;
 
 impl Raft {
@@ -30,8 +30,8 @@ impl Raft {
     /// slower than the timeouts, every vote arrives too late. Each further term without a committed
     /// entry therefore doubles the timeouts.
     pub(crate) fn backoff_factor(&self) -> u32 {
-        let failed = self.current_term.0.saturating_sub(self.last_stable_term.0);
-        let doublings = failed.saturating_sub(FAILED_TERMS);
+        let failed_terms = self.current_term.0.saturating_sub(self.last_stable_term.0);
+        let doublings = failed_terms.saturating_sub(FAILED_TERMS);
         1 << doublings.min(self.config.election_doublings.into())
     }
 
@@ -96,9 +96,9 @@ impl Raft {
         if !transfer && self.has_live_leader() {
             return out.send(from, response(self.current_term, false));
         }
-        let own = self.log.last();
+        let my_last = self.log.last();
         // The election restriction (3.6.1).
-        let up_to_date = (own.term, own.index) <= (last_log.term, last_log.index);
+        let up_to_date = (my_last.term, my_last.index) <= (last_log.term, last_log.index);
         if pre_vote {
             let vote_granted = self.current_term < term && up_to_date;
             let term = if vote_granted { term } else { self.current_term };
@@ -214,9 +214,9 @@ impl Raft {
         if leader == self.leader {
             return;
         }
-        let before = std::mem::replace(&mut self.leader, leader);
+        let old_leader = std::mem::replace(&mut self.leader, leader);
         self.fail_forwarded(out);
-        if leader.is_none() && before != Some(self.config.me) {
+        if leader.is_none() && old_leader != Some(self.config.me) {
             out.notify(Notification::Event(ServerEvent::LostLeader(self.current_term)));
         }
         if let Some(leader) = leader {

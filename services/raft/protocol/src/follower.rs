@@ -71,9 +71,9 @@ impl Raft {
             },
         };
         if let Ok(match_index) = outcome {
-            let known = leader_commit.min(match_index);
-            if self.commit_index < known {
-                self.commit_index = known;
+            let committed = leader_commit.min(match_index);
+            if self.commit_index < committed {
+                self.commit_index = committed;
                 self.apply(out);
             }
         }
@@ -88,26 +88,27 @@ impl Raft {
         if index <= self.last_applied || self.log.term(index) == Some(term) {
             return None;
         }
-        let own = self.log.term(index);
-        let first = match own {
+        let conflict_term = self.log.term(index);
+        let conflict_index = match conflict_term {
             Some(_) => self.log.first_of_term_at(index).max(self.last_applied.next()),
             None => self.log.last().index.next(),
         };
-        Some(Mismatch { prev_log_index: index, conflict_term: own, conflict_index: first })
+        Some(Mismatch { prev_log_index: index, conflict_term, conflict_index })
     }
 
-    /// Returns none without a change if the entries contradict applied ones.
+    /// Appends the entries that the log lacks, and removes conflicting ones. Returns none and
+    /// changes nothing if they contradict applied entries, or if their term or time decreases.
     fn append_missing(&mut self, entries: &[Arc<Entry>], out: &mut Outbox<Self>) -> Option<()> {
-        let known = |entry: &Arc<Entry>| {
+        let is_in_log = |entry: &Arc<Entry>| {
             entry.index < self.log.first() || self.log.term(entry.index) == Some(entry.term)
         };
-        let first_new = entries.iter().position(|entry| !known(entry)).unwrap_or(entries.len());
+        let first_new = entries.iter().position(|entry| !is_in_log(entry)).unwrap_or(entries.len());
         let new_entries = &entries[first_new..];
         let Some(entry) = new_entries.first() else { return Some(()) };
-        let before = entry.index.previous();
-        let earlier = |known: &Arc<Entry>| entry.time < known.time;
-        let goes_backwards = self.log.term(before).is_none_or(|term| entry.term < term)
-            || self.log.get(before).is_some_and(earlier);
+        let prev_index = entry.index.previous();
+        let is_later = |previous: &Arc<Entry>| entry.time < previous.time;
+        let goes_backwards = self.log.term(prev_index).is_none_or(|term| entry.term < term)
+            || self.log.get(prev_index).is_some_and(is_later);
         if entry.index <= self.last_applied || goes_backwards {
             self.ignored += 1;
             return None;

@@ -31,7 +31,7 @@ pub enum Request {
 pub enum Route {
     /// Forward it to the leader.
     Forward,
-    /// Reject it and return the leader.
+    /// Reject it and return the leader's id.
     Redirect,
 }
 
@@ -91,9 +91,9 @@ pub enum Timer {
     Heartbeat,
     /// Sends the entries and read requests collected since the last flush.
     Flush,
-    /// The leader sends the commit index to followers that no other message has informed.
+    /// The leader sends the commit index to followers that have not received it in another message.
     Commit,
-    /// A lease or a session may have ended.
+    /// A lease or a session may have expired.
     Expiry,
     /// A leadership transfer has timed out.
     Transfer,

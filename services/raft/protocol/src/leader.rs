@@ -27,7 +27,7 @@ pub(crate) struct Leader {
     pub(crate) pending_reads: VecDeque<PendingRead>,
     pub(crate) uncommitted: usize,
     pub(crate) commit_armed: bool,
-    /// Whether it requested an election for a transfer, which ignores its lease.
+    /// Whether this leader has sent `TimeoutNow`. Voters ignore its lease in that election.
     pub(crate) lease_revoked: bool,
     pub(crate) clock: StoreClock,
     pub(crate) received_ids: BTreeMap<NodeId, ReceivedRequestIds>,
@@ -48,7 +48,7 @@ impl Leader {
             uncommitted: 0,
             commit_armed: false,
             lease_revoked: false,
-            clock: StoreClock { began: raft.now, from: raft.log.last_time() },
+            clock: StoreClock { started_at: raft.now, start_time: raft.log.last_time() },
             received_ids: BTreeMap::new(),
         }
     }

@@ -33,7 +33,7 @@
 //! # Limits of the guarantees
 //!
 //! - A node that lost its records must be removed from the cluster and added again.
-//! - With [`Config::lease_reads`], reads are only linearizable if the clocks are good enough.
+//! - With [`Config::lease_reads`], reads are only linearizable if clock drift is bounded.
 //! - A [`Request::StaleRead`] may return stale data.
 //! - Messages are not authenticated here, so a forged message has the effect of a real one. Only
 //!   a term that jumps by more than [`TERM_JUMP_LIMIT`] is recognised as forged and ignored.
@@ -44,8 +44,8 @@
 //! checks the five properties of the Raft paper after each step, and the clients' history for
 //! linearizability. `scripts/soak` runs more seeds for as long as you like.
 //!
-//! There is no model for a model checker such as stateright: a model small enough to check omits
-//! what the bugs found here were about, such as membership changes during a partition, reordered
+//! There is no model for a model checker such as stateright: a model small enough to check would
+//! omit the causes of the bugs found here, such as membership changes during a partition, reordered
 //! snapshot chunks, clocks and leases.
 
 mod configuration;
@@ -189,8 +189,8 @@ pub struct Raft {
 
     role: Role,
     leader: Option<NodeId>,
-    /// When the last message of a leader arrived; with lease reads, initially the start of this
-    /// server.
+    /// When the last message from a leader arrived. With lease reads, it is initially the time at
+    /// which this server started.
     last_heard: Option<Duration>,
     /// Whether the connection to the leader broke.
     leader_disconnected: bool,
@@ -295,7 +295,7 @@ impl Raft {
     fn start(&mut self, out: &mut Outbox<Self>) {
         self.last_stable_term = self.current_term;
         if self.config.lease_reads {
-            // It may have acknowledged a leader's lease before the restart.
+            // This server may have acknowledged a leader's lease before the restart.
             self.last_heard = Some(self.now);
         }
         out.notify(Notification::ConfigurationChanged(self.configuration().clone()));
@@ -399,7 +399,8 @@ impl Raft {
         }
     }
 
-    /// Schedules a flush after all inputs of this moment, so that their effects share messages.
+    /// Schedules a flush after the inputs that are already queued, so that their effects share
+    /// messages.
     fn arm_flush(&mut self, out: &mut Outbox<Self>) {
         if !self.flush_armed {
             self.flush_armed = true;

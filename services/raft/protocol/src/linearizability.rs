@@ -103,7 +103,7 @@ impl History {
     ///
     /// # Panics
     ///
-    /// The action is not about one key alone.
+    /// Panics unless the action is a deletion, or a put without a lease.
     pub fn write(&mut self, client: u64, at: Duration, action: Action) -> OperationId {
         if let Action::Delete { key, condition } = action {
             return self.invoke(client, at, key, OperationKind::Delete(condition));
@@ -134,16 +134,16 @@ impl History {
     ///
     /// # Errors
     ///
-    /// It is not, or the search for an order took too long.
+    /// The history is not linearizable, or the search for an order took too long.
     pub fn check(&self) -> Result<Checked, Violation> {
         self.check_versions()?;
         let mut keys: BTreeMap<&Key, Vec<usize>> = BTreeMap::new();
-        for (number, operation) in self.operations.iter().enumerate() {
-            keys.entry(&operation.key).or_default().push(number);
+        for (index, operation) in self.operations.iter().enumerate() {
+            keys.entry(&operation.key).or_default().push(index);
         }
         let mut checked = Checked::default();
-        for (key, numbers) in keys {
-            let took_effect = search::explain(&self.operations, &numbers);
+        for (key, indexes) in keys {
+            let took_effect = search::explain(&self.operations, &indexes);
             checked.took_effect += took_effect.map_err(|dead_end| Violation {
                 explanation: explain::explanation(&self.operations, key, &dead_end),
                 is_conclusive: !dead_end.gave_up,
@@ -168,31 +168,32 @@ impl History {
         // Versions that contradict each other need both operations.
         let Some(OperationId(first)) = first else { return needed };
         let key = &self.operations[*first].key;
-        let is_of_key = |number: &usize| self.operations[*number].key == *key;
-        let numbers = (0..self.operations.len()).filter(is_of_key).collect::<Vec<_>>();
+        let has_key = |index: &usize| self.operations[*index].key == *key;
+        let indexes = (0..self.operations.len()).filter(has_key).collect::<Vec<_>>();
         let is_contradictory = |operations: &[Operation]| {
-            search::explain(operations, &numbers).is_err_and(|dead_end| !dead_end.gave_up)
+            search::explain(operations, &indexes).is_err_and(|dead_end| !dead_end.gave_up)
         };
-        let mut responses: Vec<_> = numbers
+        let mut responses: Vec<_> = indexes
             .iter()
-            .filter_map(|number| match &self.operations[*number].outcome {
-                Outcome::Completed(timestamp, _) => Some((timestamp.order, OperationId(*number))),
+            .filter_map(|index| match &self.operations[*index].outcome {
+                Outcome::Completed(timestamp, _) => Some((timestamp.order, OperationId(*index))),
                 Outcome::Unknown | Outcome::Rejected => None,
             })
             .collect();
         responses.sort_unstable();
-        // With a later violation in the history, no operation of this one would be necessary.
+        // Drops everything after the first violation, because a later violation would make all of
+        // its operations seem unnecessary.
         let last = responses.partition_point(|(end, _)| !is_contradictory(&self.until(*end)));
         let Some((end, _)) = responses.get(last) else { return needed };
         let mut operations = self.until(*end);
         let candidates = responses[last.saturating_sub(VIOLATION_SIZE_LIMIT)..=last].iter();
         needed = candidates.map(|(_, operation)| *operation).collect();
-        needed.retain(|OperationId(number)| {
+        needed.retain(|OperationId(index)| {
             // A history stays linearizable if a response is removed.
-            let before = std::mem::replace(&mut operations[*number].outcome, Outcome::Unknown);
+            let before = std::mem::replace(&mut operations[*index].outcome, Outcome::Unknown);
             let is_needed = !is_contradictory(&operations);
             if is_needed {
-                operations[*number].outcome = before;
+                operations[*index].outcome = before;
             }
             is_needed
         });
@@ -215,9 +216,9 @@ impl History {
     }
 
     /// The operations around the point where the search got stuck: the last change before it, and
-    /// what cannot follow.
+    /// the operations that cannot be next.
     fn nearby_operations(&self, dead_end: &DeadEnd) -> Vec<OperationId> {
-        let is_change = |number: &&usize| self.operations[**number].kind != OperationKind::Get;
+        let is_change = |index: &&usize| self.operations[**index].kind != OperationKind::Get;
         let last_change = dead_end.taken.iter().rev().find(is_change);
         let nearby_operations =
             last_change.into_iter().chain(&dead_end.awaited).chain(&dead_end.waiting);
@@ -239,20 +240,20 @@ impl History {
     fn check_versions(&self) -> Result<(), Violation> {
         let mut writers = BTreeMap::new();
         let mut completed = BTreeMap::new();
-        for (number, operation) in self.operations.iter().enumerate() {
+        for (index, operation) in self.operations.iter().enumerate() {
             if let Outcome::Completed(timestamp, response) = &operation.outcome
                 && let Some(version) = version_of(response)
             {
-                if let Some(other) = writers.insert(version, number) {
-                    let pair = [other, number];
+                if let Some(other) = writers.insert(version, index) {
+                    let pair = [other, index];
                     return Err(explain::pair(&self.operations, "have the same version", pair));
                 }
-                completed.insert(timestamp.order, (version, number));
+                completed.insert(timestamp.order, (version, index));
             }
         }
         let mut completed = completed.into_iter().peekable();
         let mut highest: Option<(u64, usize)> = None;
-        for (number, operation) in self.operations.iter().enumerate() {
+        for (index, operation) in self.operations.iter().enumerate() {
             while let Some((_, next)) =
                 completed.next_if(|(order, _)| *order < operation.invoked.order)
             {
@@ -263,7 +264,7 @@ impl History {
                 && version_of(response).is_some_and(|version| version < floor)
             {
                 let problem = "have versions that contradict their real-time order";
-                return Err(explain::pair(&self.operations, problem, [other, number]));
+                return Err(explain::pair(&self.operations, problem, [other, index]));
             }
         }
         Ok(())

@@ -70,29 +70,29 @@ impl Raft {
     }
 
     pub(crate) fn is_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let (mut all, mut agreeing) = (0, 0);
+        let (mut voters, mut agreeing) = (0, 0);
         for voter in self.voters() {
-            all += 1;
+            voters += 1;
             agreeing += usize::from(nodes.contains(&voter));
         }
-        all < 2 * agreeing
+        voters < 2 * agreeing
     }
 
     /// The highest value, such as an index or a round, that a majority of the voters has reached.
     pub(crate) fn majority_reached<T: Ord + Default + Copy>(
         &self,
         leader: &Leader,
-        own: T,
+        leader_value: T,
         reached: impl Fn(&Progress) -> T,
     ) -> T {
         let value_of = |voter: NodeId| match leader.progress.get(&voter) {
             Some(progress) => reached(progress),
-            None if voter == self.config.me => own,
+            None if voter == self.config.me => leader_value,
             None => T::default(),
         };
-        let mut all = self.voters().map(value_of).collect::<Vec<_>>();
-        all.sort_unstable();
-        all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+        let mut values = self.voters().map(value_of).collect::<Vec<_>>();
+        values.sort_unstable();
+        values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
     pub(crate) fn change_pending(&self) -> bool {
@@ -139,7 +139,7 @@ impl Raft {
                     self.start_conf_change(origin, change, out);
                 }
             }
-            // This may repeat a message that this server accepted while it led.
+            // This may be a duplicate of a message that this server accepted while it was leader.
             None => self.reject(origin, Error::Unknown, out),
         }
     }
@@ -237,15 +237,16 @@ impl Raft {
             return;
         }
         let me = self.config.me;
-        let member = self.configuration().members.contains_key(&me);
+        let is_member = self.configuration().members.contains_key(&me);
         let Some(leader) = self.as_leader() else { return };
         if leader.progress.values().any(|progress| progress.removed) {
-            // This message informs them of their removal. They need no further ones.
+            // The new commit index informs removed members of their removal. It is their last
+            // message.
             self.broadcast_commit_index(out);
             let Some(leader) = self.as_leader() else { return };
             leader.progress.retain(|_, progress| !progress.removed);
         }
-        if !member && self.transfer.is_none() {
+        if !is_member && self.transfer.is_none() {
             self.broadcast_commit_index(out);
             // The last voter cannot be removed, so there is another one.
             let Some(target) = self.most_up_to_date_voter() else { return };
@@ -286,7 +287,7 @@ impl Raft {
         self.request_election_when_ready(target, out);
     }
 
-    /// Waits until the target has the whole log, because it could not win before.
+    /// Sends `TimeoutNow` once the target has the whole log, because it could not win earlier.
     pub(crate) fn request_election_when_ready(&mut self, from: NodeId, out: &mut Outbox<Self>) {
         let last = self.log.last().index;
         if let Some(transfer) = &mut self.transfer
@@ -313,7 +314,7 @@ impl Raft {
 
     pub(crate) fn on_transfer_timeout(&mut self, out: &mut Outbox<Self>) {
         if let Some(Transfer { origin, .. }) = self.transfer.take() {
-            // Without this leader, the target or another server may have become leader.
+            // If this server has stepped down, the target or another server may be the leader.
             let is_leader = matches!(self.role, Role::Leader(_));
             let error = if is_leader { Error::NoTransferTarget } else { Error::Unknown };
             self.reject(origin, error, out);

@@ -117,12 +117,12 @@ impl InFlight {
 /// Derives the store's time from a leader's clock, continuing from the time of the last entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoreClock {
-    pub(crate) began: Duration,
-    pub(crate) from: Time,
+    pub(crate) started_at: Duration,
+    pub(crate) start_time: Time,
 }
 
 impl StoreClock {
     pub(crate) fn read(self, now: Duration) -> Time {
-        self.from.after(now.saturating_sub(self.began))
+        self.start_time.after(now.saturating_sub(self.started_at))
     }
 }

@@ -46,13 +46,13 @@ pub(crate) struct ReceivedRequestIds {
 impl ReceivedRequestIds {
     /// Returns false if the request id was used before, or is older than the remembered ones.
     pub(crate) fn insert(&mut self, request_id: RequestId) -> bool {
-        let number = request_id.0 >> INCARNATION_SHIFT;
-        let Some((_, used)) = self.incarnations.iter_mut().find(|(known, _)| *known == number)
+        let incarnation = request_id.0 >> INCARNATION_SHIFT;
+        let Some((_, used)) = self.incarnations.iter_mut().find(|(known, _)| *known == incarnation)
         else {
             if self.incarnations.len() >= INCARNATIONS_LIMIT {
                 self.incarnations.remove(0);
             }
-            self.incarnations.push((number, BTreeSet::from([request_id])));
+            self.incarnations.push((incarnation, BTreeSet::from([request_id])));
             return true;
         };
         if used.len() < RECEIVED_IDS_LIMIT {
@@ -108,7 +108,7 @@ impl Raft {
         }
     }
 
-    /// Returns the leader if `route` allows forwarding and fewer than the limit are `pending`.
+    /// Returns the leader if `route` allows forwarding and `pending` is below the limit.
     pub(crate) fn forward_target(&self, route: Route, pending: usize) -> Result<NodeId, Error> {
         match (self.leader, route) {
             (Some(_), Route::Forward) if pending >= self.config.pending_limit => Err(Error::Busy),
@@ -126,14 +126,14 @@ impl Raft {
         out: &mut Outbox<Self>,
     ) {
         let origin = Origin::Proposal(from, request_id);
-        let current = self.current_term == term;
+        let is_current_term = self.current_term == term;
         match self.as_leader() {
-            Some(leader) if current => {
+            Some(leader) if is_current_term => {
                 if leader.received_ids.entry(from).or_default().insert(request_id) {
                     self.propose(origin, command, out);
                 }
             }
-            // This may repeat a message that this server accepted while it led in that term.
+            // This may be a duplicate of a message that this server accepted as that term's leader.
             Some(_) | None => self.reject(origin, Error::Unknown, out),
         }
     }
@@ -184,7 +184,8 @@ impl Raft {
         }
     }
 
-    /// Once an entry of `term` is committed, no later leader has entries of earlier terms.
+    /// Rejects the pending entries of terms before `term`. Once an entry of `term` is applied, they
+    /// can no longer be committed.
     pub(crate) fn reject_before(&mut self, term: Term, out: &mut Outbox<Self>) {
         while let Some(first) = self.pending.first_entry()
             && first.key().0 < term
@@ -235,7 +236,7 @@ impl Raft {
         });
     }
 
-    /// The outcome of forwarded commands is unknown; reads are safe to retry.
+    /// Fails all forwarded requests. The outcome of commands is unknown; reads are safe to retry.
     pub(crate) fn fail_forwarded(&mut self, out: &mut Outbox<Self>) {
         for (_, Forwarded { caller, .. }) in std::mem::take(&mut self.forwarded) {
             out.notify(Notification::Failed(caller, Error::Unknown));
@@ -284,7 +285,7 @@ mod tests {
         for count in [1, 11, RECEIVED_IDS_LIMIT as u64 + 10] {
             assert!(!received_ids.insert(request_id(9, count)), "{count}");
         }
-        // A lower incarnation number is not a repetition.
+        // A lower incarnation number is not a duplicate.
         assert!(received_ids.insert(request_id(3, 1)));
         assert!(!received_ids.insert(request_id(3, 1)));
         assert!(!received_ids.insert(request_id(9, 12)));

@@ -103,11 +103,11 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return };
         let confirmed = self.majority_reached(leader, leader.round, |progress| progress.round);
         let Some(leader) = self.as_leader() else { return };
-        while let Some((round, began)) = leader.rounds.front().copied()
+        while let Some((round, started_at)) = leader.rounds.front().copied()
             && round <= confirmed
         {
             leader.rounds.pop_front();
-            (leader.confirmed_round, leader.lease_start) = (round, Some(began));
+            (leader.confirmed_round, leader.lease_start) = (round, Some(started_at));
         }
         self.serve_confirmed_reads(out);
     }
@@ -155,7 +155,7 @@ impl Raft {
             && self.knows_commit_index()
             && leader
                 .lease_start
-                .is_some_and(|began| self.now.saturating_sub(began) < lease_duration)
+                .is_some_and(|started_at| self.now.saturating_sub(started_at) < lease_duration)
     }
 
     /// Lets a read wait until a round of heartbeats confirms that this server leads.
@@ -195,7 +195,7 @@ impl Raft {
         out.send(leader, Message::ReadIndex(request_id));
     }
 
-    /// Repeats the oldest request without a response, because a message may have been lost.
+    /// Retries the oldest request without a response, because a message may have been lost.
     pub(crate) fn retry_read_index(&mut self, out: &mut Outbox<Self>) {
         let (election_timeout, leader) = (*self.config.election_timeout.end(), self.leader);
         let Some(mut oldest) = self.reads.requested.first_entry() else { return };
@@ -245,7 +245,8 @@ impl Raft {
         }
     }
 
-    /// Reads that only wait for entries stay, because those entries are committed.
+    /// Fails the reads that have no read index yet. The others keep waiting, because their entries
+    /// are committed.
     pub(crate) fn fail_reads(&mut self, out: &mut Outbox<Self>) {
         let requested =
             std::mem::take(&mut self.reads.requested).into_values().flat_map(|(_, reads)| reads);

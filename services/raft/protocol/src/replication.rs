@@ -93,10 +93,10 @@ impl Raft {
 
     /// Sends the entries appended since the last flush to the members and to the disk.
     pub(crate) fn flush_as_leader(&mut self, out: &mut Outbox<Self>) {
-        let requested = self.start_read_round();
+        let has_new_round = self.start_read_round();
         let last = self.log.last().index;
         for peer in self.peers() {
-            if !self.replicate(peer, last, out) && requested && self.is_voter(peer) {
+            if !self.replicate(peer, last, out) && has_new_round && self.is_voter(peer) {
                 self.send_empty_append(peer, out);
             }
         }
@@ -127,8 +127,8 @@ impl Raft {
             if last <= prev_index {
                 return sent;
             }
-            // Limits must not delay this: lost messages stay unnoticed if the entry before is
-            // compacted.
+            // This precedes the in-flight limit, because heartbeats cannot detect lost messages
+            // once the previous entry is compacted.
             if prev_index < base && !matches!(progress.mode, SendMode::Snapshot(_)) {
                 self.start_snapshot(peer, out);
                 return true;
@@ -199,10 +199,12 @@ impl Raft {
         }
         let outcome = outcome
             .map_err(|mismatch| (mismatch.prev_log_index, self.next_after_mismatch(mismatch)));
-        let current = term == self.current_term;
+        let is_current_term = term == self.current_term;
         let Role::Leader(leader) = &mut self.role else { return };
         let flushed = leader.flushed;
-        let Some(progress) = leader.progress.get_mut(&from).filter(|_| current) else { return };
+        let Some(progress) = leader.progress.get_mut(&from).filter(|_| is_current_term) else {
+            return;
+        };
         progress.last_heard = self.now;
         progress.round = progress.round.max(round);
         match outcome {
@@ -236,7 +238,8 @@ impl Raft {
         next.min(mismatch.prev_log_index)
     }
 
-    /// Only entries of this term are committed by counting (3.6.2).
+    /// Commits the entries that a majority has. Only entries of the current term are committed by
+    /// counting replicas (3.6.2).
     pub(crate) fn advance_commit(&mut self, out: &mut Outbox<Self>) {
         let Role::Leader(leader) = &self.role else { return };
         let committed =

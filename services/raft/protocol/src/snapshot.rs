@@ -78,7 +78,7 @@ impl Raft {
             && let SendMode::Snapshot(outgoing) = &mut progress.mode
         {
             if outgoing.progressed {
-                // The earlier request was a late message.
+                // A request for an earlier chunk was only a delayed message, not a restart.
                 (outgoing.progressed, outgoing.restarted) = (false, false);
             } else if outgoing.restarted {
                 return self.start_snapshot(peer, out);
@@ -158,8 +158,8 @@ impl Raft {
         let snapshot = Arc::new(snapshot);
         out.persist(Record::Install(snapshot.clone()));
         let EntryId { index: last, term } = snapshot.last;
-        let within = self.pending.extract_if(.., |(_, index), _| *index <= last);
-        for (_, origin) in within.collect::<Vec<_>>() {
+        let covered = self.pending.extract_if(.., |(_, index), _| *index <= last);
+        for (_, origin) in covered.collect::<Vec<_>>() {
             self.reject(origin, Error::Unknown, out);
         }
         self.reject_before(term, out);
@@ -173,7 +173,8 @@ impl Raft {
         out.send(from, Message::AppendEntriesResponse(response));
     }
 
-    /// Keeps the log after the snapshot if it continues from there.
+    /// Restores the state from a snapshot. Keeps later entries if the log has the snapshot's last
+    /// entry.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot) {
         let EntryId { index, term } = snapshot.last;
         if self.log.term(index) == Some(term) {

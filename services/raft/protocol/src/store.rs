@@ -239,9 +239,10 @@ pub enum StoreResponse {
     Closed,
     /// The lease does not exist or has expired; the command had no effect.
     NoLease(LeaseId),
-    /// The session has expired: this command had no effect, and earlier ones are unknown.
+    /// The session has expired: this command had no effect, and the outcome of earlier ones is
+    /// unknown.
     NoSession(SessionId),
-    /// The command had no effect now, and the response to its first run is gone.
+    /// The command is a retry and was not run again, but its original response was discarded.
     ResponseDiscarded,
     /// The state of the key.
     Item(Option<Item>),
@@ -267,7 +268,7 @@ pub struct Event {
     pub key: Key,
     /// The new item; none if the key was deleted.
     pub item: Option<Item>,
-    /// Whether the key was deleted because its lease ended.
+    /// Whether the key was deleted because its lease expired or was revoked.
     pub expired: bool,
 }
 
@@ -323,7 +324,7 @@ impl Store {
         let mut events = Vec::new();
         self.time = self.time.max(time);
         while let Some(lease) = self.leases.expired(self.time) {
-            self.end_lease(index, lease, &mut events);
+            self.remove_lease(index, lease, &mut events);
         }
         self.sessions.expire(self.time);
         let response = command.map(|command| self.apply_once(index, command, &mut events));
@@ -431,7 +432,7 @@ impl Store {
                 ttl.map_or(StoreResponse::NoLease(*id), |ttl| StoreResponse::KeptAlive(*id, ttl))
             }
             Action::Revoke(id) => self
-                .end_lease(index, *id, events)
+                .remove_lease(index, *id, events)
                 .map_or(StoreResponse::NoLease(*id), StoreResponse::Revoked),
             Action::OpenSession => {
                 let id = SessionId(index.0);
@@ -493,7 +494,7 @@ impl Store {
     ) -> Option<Index> {
         let before = self.items.remove(key)?;
         self.bytes -= (key.len() + before.value.len()) as u64;
-        // An ended lease has already released its keys.
+        // An expired or revoked lease has already released its keys.
         if let Some(lease) = before.lease.filter(|_| !expired) {
             self.leases.detach(lease, key);
         }
@@ -501,7 +502,7 @@ impl Store {
         Some(before.version)
     }
 
-    fn end_lease(
+    fn remove_lease(
         &mut self,
         version: Index,
         id: LeaseId,

@@ -80,7 +80,7 @@ pub struct MemberView {
     /// The time since its last message; none unless this server leads.
     #[serde(skip)]
     pub silent_ms: Option<u64>,
-    /// The same in whole heartbeats, and 0 while the member responds to them.
+    /// `silent_ms` in whole heartbeats, and 0 while the member responds to them.
     #[serde(rename = "silent_ms")]
     pub rounded_silent_ms: Option<u64>,
     /// Whether it is receiving a snapshot.
@@ -156,15 +156,16 @@ impl Raft {
         let mut members = Vec::new();
         for (id, member) in &self.configuration().members {
             let progress = leader.and_then(|leader| leader.progress.get(id));
-            let own = leader.filter(|_| *id == self.config.me).map(|leader| leader.flushed);
-            let silent = progress.map(|progress| now.saturating_sub(progress.last_heard));
+            let leader_match =
+                leader.filter(|_| *id == self.config.me).map(|leader| leader.flushed);
+            let silence = progress.map(|progress| now.saturating_sub(progress.last_heard));
             members.push(MemberView {
                 id: *id,
                 address: member.address.to_string(),
                 role: member.role,
-                matched: progress.map(|progress| progress.match_index).or(own),
-                silent_ms: silent.map(milliseconds),
-                rounded_silent_ms: silent.map(|silence| self.round_to_heartbeats(silence)),
+                matched: progress.map(|progress| progress.match_index).or(leader_match),
+                silent_ms: silence.map(milliseconds),
+                rounded_silent_ms: silence.map(|silence| self.round_to_heartbeats(silence)),
                 snapshot: progress
                     .is_some_and(|progress| matches!(progress.mode, SendMode::Snapshot(_))),
             });

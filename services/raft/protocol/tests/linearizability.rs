@@ -68,9 +68,9 @@ fn stale_read_is_detected() {
     recorder.complete(put("a"), set(1, None));
     recorder.complete(put("b"), set(2, 1));
     recorder.read(item("a", 1, 1));
-    let why = recorder.expect_violation();
+    let explanation = recorder.expect_violation();
     assert_eq!(
-        why,
+        explanation,
         "no order explains the responses for key k\n\
          it was absent at first; then\n    \
          0.001 to 0.002 client 1 put k a: set at version 1, absent before\n\
@@ -107,7 +107,7 @@ fn read_of_a_rejected_write_is_detected() {
 }
 
 #[test]
-fn versions_against_real_time_are_detected() {
+fn versions_that_contradict_real_time_are_detected() {
     let mut recorder = Recorder::default();
     recorder.complete(put("a"), set(5, None));
     recorder.complete(put("b"), set(4, None));
@@ -310,7 +310,7 @@ fn correct_histories_pass_and_corrupted_ones_fail() {
         let mut operations = simulate(random, &parameters);
         match history_of(&operations).check() {
             Ok(checked) => took_effect += checked.took_effect,
-            Err(why) => panic!("seed {seed}: {}", why.explanation),
+            Err(violation) => panic!("seed {seed}: {}", violation.explanation),
         }
         if corrupt(random, &mut operations) {
             corrupted += 1;
@@ -344,10 +344,10 @@ impl<'a> BruteForce<'a> {
     }
 
     fn is_linearizable(&self) -> bool {
-        self.continues(&mut vec![false; self.operations.len()], &SequentialStore::default())
+        self.can_complete(&mut vec![false; self.operations.len()], &SequentialStore::default())
     }
 
-    fn continues(&self, done: &mut Vec<bool>, store: &SequentialStore) -> bool {
+    fn can_complete(&self, done: &mut Vec<bool>, store: &SequentialStore) -> bool {
         let pending = self.operations.iter().zip(done.iter()).filter(|(_, done)| !**done);
         let deadlines = pending.filter_map(|(operation, _)| Some(operation.completed.as_ref()?.0));
         let Some(deadline) = deadlines.min() else { return true };
@@ -368,18 +368,18 @@ impl<'a> BruteForce<'a> {
             };
             let is_linearizable =
                 versions.filter(|before| store.version <= *before).any(|before| {
-                    let mut then = SequentialStore { version: before, ..store.clone() };
-                    let response = then.execute(request);
+                    let mut next_store = SequentialStore { version: before, ..store.clone() };
+                    let response = next_store.execute(request);
                     let changed = matches!(
                         response,
                         StoreResponse::Put { .. } | StoreResponse::Deleted { .. }
                     );
                     if !changed {
-                        then.version = store.version;
+                        next_store.version = store.version;
                     }
                     let fits =
                         completed.as_ref().map_or(changed, |(_, expected)| *expected == response);
-                    fits && self.continues(done, &then)
+                    fits && self.can_complete(done, &next_store)
                 });
             done[next] = false;
             is_linearizable

@@ -40,7 +40,7 @@ impl Reference {
         due.retain(|(deadline, _)| *deadline <= self.time);
         due.sort();
         for (_, lease) in due {
-            self.end(index, lease, &mut events);
+            self.remove_lease(index, lease, &mut events);
         }
         let sessions = self.sessions.len();
         self.sessions.retain(|_, session| self.time < session.used.after(SESSION_TIMEOUT));
@@ -153,7 +153,7 @@ impl Reference {
                 None => StoreResponse::NoLease(*id),
             },
             Action::Revoke(id) if self.leases.contains_key(id) => {
-                StoreResponse::Revoked(self.end(index, *id, events))
+                StoreResponse::Revoked(self.remove_lease(index, *id, events))
             }
             Action::Revoke(id) => StoreResponse::NoLease(*id),
             Action::OpenSession => {
@@ -179,7 +179,7 @@ impl Reference {
         }
     }
 
-    fn end(&mut self, version: Index, id: LeaseId, events: &mut Vec<Arc<Event>>) -> u64 {
+    fn remove_lease(&mut self, version: Index, id: LeaseId, events: &mut Vec<Arc<Event>>) -> u64 {
         self.leases.remove(&id);
         let is_attached = |(_, item): &(&Key, &Item)| item.lease == Some(id);
         let keys: Vec<_> =
@@ -377,7 +377,7 @@ impl Generator {
     }
 }
 
-fn assembled(mut chunks: StoreChunks) -> Store {
+fn assemble(mut chunks: StoreChunks) -> Store {
     let mut builder = StoreBuilder::default();
     chunks.try_for_each(|chunk| builder.add(chunk)).expect("the chunks are valid");
     builder.finish().expect("all chunks are present")
@@ -418,9 +418,9 @@ fn run(seed: u64, steps: u64) -> BTreeSet<String> {
             assert_eq!(store.history(version), history, "seed {seed}, {version:?}");
         }
         if index.0 % 500 == 0 {
-            let copy = assembled(store.chunks());
+            let copy = assemble(store.chunks());
             assert!(copy == store, "seed {seed}, {index:?}: the reassembled store differs");
-            copies.push((store.clone(), store.chunks(), assembled(store.chunks())));
+            copies.push((store.clone(), store.chunks(), assemble(store.chunks())));
             // Every other time, continues with the reassembled store.
             if index.0 % 1_000 == 0 {
                 store = copy;
@@ -428,7 +428,7 @@ fn run(seed: u64, steps: u64) -> BTreeSet<String> {
         }
     }
     for (copy, chunks, expected) in copies {
-        let chunks = assembled(chunks);
+        let chunks = assemble(chunks);
         assert!(copy == expected && chunks == expected, "seed {seed}: a copy changed");
     }
     covered.extend(reference.limits.iter().map(ToString::to_string));
@@ -478,7 +478,7 @@ fn total_response_size_limit_closes_idle_sessions() {
     let mut fixture = Fixture::default();
     fixture.apply(0, &put("large", &"x".repeat(VALUE_LIMIT)).into());
     let sessions = (SESSIONS_BYTES_LIMIT / VALUE_LIMIT) as u64;
-    let absent =
+    let failing_delete =
         || Action::Delete { key: bytes("large"), condition: Condition::Version(Index(9_999)) };
     // One more session than the limit allows.
     let opened = (0..=sessions).map(|_| {
@@ -489,13 +489,13 @@ fn total_response_size_limit_closes_idle_sessions() {
     let opened = opened.collect::<Vec<_>>();
     for (time, session) in (1..).zip(&opened) {
         assert!(matches!(
-            fixture.apply_in_session(time, *session, 1, 0, absent()),
+            fixture.apply_in_session(time, *session, 1, 0, failing_delete()),
             StoreResponse::ConditionFailed(Some(_))
         ));
     }
     let first = SessionId(opened[0]);
     assert_eq!(
-        fixture.apply_in_session(99, opened[0], 2, 1, absent()),
+        fixture.apply_in_session(99, opened[0], 2, 1, failing_delete()),
         StoreResponse::NoSession(first)
     );
     // Acknowledged responses no longer count.
@@ -504,7 +504,7 @@ fn total_response_size_limit_closes_idle_sessions() {
     }
     assert_eq!(fixture.store.counts().sessions, sessions);
     assert!(matches!(
-        fixture.apply_in_session(101, opened[1], 3, 2, absent()),
+        fixture.apply_in_session(101, opened[1], 3, 2, failing_delete()),
         StoreResponse::ConditionFailed(Some(_))
     ));
     assert_eq!(fixture.store.counts().sessions, sessions);

@@ -1,4 +1,4 @@
-//! The role raft-node: see `raft`.
+//! The entry point of `raft-node`. The code is in the library `raft`.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -6,7 +6,7 @@ use command::checks::clock;
 
 /// The maximum number of terms in memory. Beyond it, the lowest terms are dropped.
 pub(super) const TERMS_LIMIT: usize = 1_024;
-/// The maximum number of leaders that are recorded per term, where two are already a violation.
+/// The maximum number of leaders that are recorded per term. Two are already a violation.
 const LEADERS_LIMIT: usize = 4;
 
 #[derive(Debug)]
@@ -68,26 +68,27 @@ impl Terms {
         }
     }
 
-    /// Finds a commit of an earlier term beyond `last`, if it `belongs` to the same cluster.
-    /// Returns its term, its index, and when it was seen.
+    /// Finds an index beyond `last` that an earlier term of the same cluster committed. Returns
+    /// that term, the index, and when the commit was seen.
     pub(super) fn missing_commit(
         &self,
         term: u64,
         last: u64,
-        belongs: impl Fn(u64) -> bool,
+        is_same_cluster: impl Fn(u64) -> bool,
     ) -> Option<(u64, u64, u64)> {
         let earlier = self.0.range(..term).rev();
-        let mut lacking = earlier.filter(|(_, earlier)| last < earlier.commit_index);
-        let found = lacking.find(|(_, earlier)| belongs(earlier.commit_seen_at));
+        let mut beyond_last = earlier.filter(|(_, earlier)| last < earlier.commit_index);
+        let found = beyond_last.find(|(_, earlier)| is_same_cluster(earlier.commit_seen_at));
         found.map(|(term, earlier)| (*term, earlier.commit_index, earlier.commit_seen_at))
     }
 
-    /// Describes terms with two leaders that a witness connects, each once.
+    /// Returns a violation for each term that has two leaders in the same cluster. A term is
+    /// reported only once.
     pub(super) fn conflicting_leaders(
         &mut self,
-        connected: impl Fn(u64, u64) -> bool,
+        is_same_cluster: impl Fn(u64, u64) -> bool,
     ) -> Vec<String> {
-        let mut found = Vec::new();
+        let mut violations = Vec::new();
         for (number, term) in &mut self.0 {
             if term.is_reported || term.leaders.len() < 2 {
                 continue;
@@ -96,7 +97,7 @@ impl Terms {
             let pairs = term.leaders.iter().enumerate().flat_map(|(position, one)| {
                 term.leaders.iter().skip(position + 1).map(move |other| (one, other))
             });
-            let mut pairs = pairs.filter(|(one, other)| connected(one.at, other.started));
+            let mut pairs = pairs.filter(|(one, other)| is_same_cluster(one.at, other.started));
             let Some((one, other)) = pairs.next() else { continue };
             let describe = |report: &LeaderReport| {
                 format!(
@@ -106,10 +107,10 @@ impl Terms {
                     report.by
                 )
             };
-            found.push(format!("term {number}: {}; {}", describe(one), describe(other)));
+            violations.push(format!("term {number}: {}; {}", describe(one), describe(other)));
             term.is_reported = true;
         }
-        found
+        violations
     }
 
     #[cfg(test)]

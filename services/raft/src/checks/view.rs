@@ -65,9 +65,9 @@ impl View {
                 "there is a gap between its snapshot and its log",
             ),
         ];
-        let (_, wrong) = rules.into_iter().find(|(holds, _)| !holds)?;
+        let (_, problem) = rules.into_iter().find(|(holds, _)| !holds)?;
         Some(format!(
-            "{wrong}: first {first}, snapshot {snapshot}, applied {applied}, committed {commit}, \
+            "{problem}: first {first}, snapshot {snapshot}, applied {applied}, committed {commit}, \
              last {last}"
         ))
     }

@@ -10,7 +10,7 @@ use tonic_types::StatusExt as _;
 /// Why a call failed, whether it may have been executed, and whether to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// Not executed: no node could do it before the deadline. Retry later.
+    /// Not executed: no node could serve the request before the deadline. Retry later.
     Unavailable(String),
     /// It may have been executed, or may still be. Retry only idempotent requests, or use a
     /// [`Session`](super::Session) from the start.
@@ -65,7 +65,7 @@ impl Error {
         }
     }
 
-    /// The error of a call whose earlier attempt may have been executed.
+    /// Turns "not executed" into `Unknown`, because an earlier attempt may have been executed.
     pub(crate) fn after_possible_execution(self) -> Self {
         match self {
             Self::Unavailable(text)
@@ -104,9 +104,9 @@ impl std::error::Error for Error {}
 
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// Not executed: the node is not the leader, which has this address.
+    /// Not executed: the node is not the leader. Contains the leader's address, if known.
     NotLeader(Option<String>),
-    /// Not executed: the node was removed from the cluster, which has members at these addresses.
+    /// Not executed: the node was removed from the cluster. Contains the addresses of the members.
     Removed(Vec<String>),
     /// Not executed, and safe to retry.
     NotExecuted,

@@ -18,10 +18,10 @@ const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The longest backoff. A node that is connected and times out gets it at once.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest backoff of a node that is known only from hints, because its address may not be
-/// reachable from here.
-const MAX_BACKOFF_OF_HINTED: Duration = Duration::from_secs(10);
+/// reachable from this client.
+const MAX_HINTED_BACKOFF: Duration = Duration::from_secs(10);
 /// A timeout counts as this many failed connections.
-const TIMEOUT_FAILURES: u32 = 6;
+const FAILURES_PER_TIMEOUT: u32 = 6;
 const NODES_LIMIT: usize = 64;
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ pub(crate) enum Destination {
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) address: Arc<str>,
-    /// Whether it should forward the call, because the leader is known but unreachable.
+    /// Whether the node should forward the call, because the leader is known but unreachable.
     pub(crate) forward: bool,
     node: usize,
     channel: Arc<OnceCell<Channel>>,
@@ -122,7 +122,7 @@ impl Nodes {
             let Some(node) = state.find_or_add(address) else {
                 return Err(format!("{address}: more than {NODES_LIMIT} nodes"));
             };
-            // The caller wants this very node, so its backoff does not apply.
+            // The caller has named this node, so its backoff does not apply.
             state.nodes[node].backoff_until = None;
             state.target(node, false)
         };
@@ -195,7 +195,7 @@ impl Nodes {
     }
 
     pub(crate) fn record_timeout(&self, target: &Target, reason: &str) {
-        self.back_off(target, reason, TIMEOUT_FAILURES);
+        self.back_off(target, reason, FAILURES_PER_TIMEOUT);
     }
 
     pub(crate) fn record_failure(&self, target: &Target, reason: &str) {
@@ -263,7 +263,7 @@ impl State {
 impl Node {
     fn new(address: Arc<str>, configured: bool) -> Self {
         let (channel, reason) = (Arc::default(), String::new());
-        let max_backoff = if configured { MAX_BACKOFF } else { MAX_BACKOFF_OF_HINTED };
+        let max_backoff = if configured { MAX_BACKOFF } else { MAX_HINTED_BACKOFF };
         let backoff = Backoff::new(MIN_BACKOFF, max_backoff);
         Self { address, configured, channel, failures: 0, backoff, backoff_until: None, reason }
     }

@@ -32,7 +32,8 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// The command was rejected, the session has ended, or no leader responded before the deadline.
+    /// The command was rejected, the session has expired or was closed, or no leader responded
+    /// before the deadline.
     pub async fn send<Q: Command>(&mut self, mut request: Q) -> Result<Q::Response, Error> {
         let deadline = self.client.new_deadline();
         let session = match self.id {

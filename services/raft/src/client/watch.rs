@@ -132,7 +132,7 @@ impl Watch {
 
 fn permanent_error(failure: Failure) -> Result<(), Error> {
     if let Failure::Permanent(error) = failure
-        // Only this node has reached its limit of watches.
+        // `Full` means that this node has too many watches, but another may have room.
         && !matches!(error, Error::Full(_))
     {
         return Err(error);

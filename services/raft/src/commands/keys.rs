@@ -32,7 +32,7 @@ pub(super) enum Keys {
         /// The value, at most 1 MiB; `-` reads it from standard input
         #[arg(value_name = "VALUE", allow_hyphen_values = true)]
         new: String,
-        /// Delete the key when this lease ends
+        /// Delete the key when this lease expires or is revoked
         #[arg(long, value_name = "ID")]
         lease: Option<u64>,
         #[command(flatten)]
@@ -76,7 +76,7 @@ pub(super) enum Keys {
 
 Long values are shortened, except with --json.")]
     Range {
-        /// How the keys begin [default: all keys]
+        /// The prefix of the keys [default: all keys]
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         /// The maximum number of keys to list
@@ -97,13 +97,13 @@ Long values are shortened, except with --json.")]
   ensemble raft watch users/ --json
   ensemble raft watch --after 0 --count 10    the first ten changes, if they are still stored")]
     Watch {
-        /// How the keys begin [default: all keys]
+        /// The prefix of the keys [default: all keys]
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         /// Begin after this version [default: now]
         #[arg(long, value_name = "VERSION")]
         after: Option<u64>,
-        /// End after so many changes
+        /// Exit after this many changes
         #[arg(long, value_name = "NUMBER")]
         count: Option<u64>,
     },
@@ -246,21 +246,21 @@ async fn list(
     session: &Session,
     client: &Client,
     mut request: pb::RangeRequest,
-    mut left: Option<u64>,
+    mut remaining: Option<u64>,
 ) -> Result<(), Failure> {
     loop {
         // Without a limit, the node chooses the size of the page.
-        request.limit = left.map_or(0, |left| left.min(PAGE_LIMIT) as u32);
-        let page = match (left, request.stale) {
+        request.limit = remaining.map_or(0, |remaining| remaining.min(PAGE_LIMIT) as u32);
+        let page = match (remaining, request.stale) {
             (Some(0), _) => Ok(<_>::default()),
             (_, true) => client.send_to_any(request.clone()).await,
             (_, false) => client.send(request.clone()).await,
         };
         let pb::RangeResponse { items, more, .. } = page.map_err(failure("range"))?;
         session.respond(table(&items), items.iter().map(to_json).collect::<Value>()).await;
-        left = left.map(|left| left.saturating_sub(items.len() as u64));
+        remaining = remaining.map(|remaining| remaining.saturating_sub(items.len() as u64));
         request.after = match items.last() {
-            Some(last) if more && left != Some(0) => Some(last.key.clone()),
+            Some(last) if more && remaining != Some(0) => Some(last.key.clone()),
             _ => return Ok(()),
         };
     }
@@ -275,12 +275,12 @@ async fn watch(
 ) -> Result<(), Failure> {
     let mut watch = client.watch(prefix, after).await.map_err(failure("watch"))?;
     session.progress("watching for changes").await;
-    let mut left = count;
-    while left != Some(0) {
+    let mut remaining = count;
+    while remaining != Some(0) {
         match watch.next().await {
             Ok(event) => {
-                show(session, event).await;
-                left = left.map(|left| left - 1);
+                print_event(session, event).await;
+                remaining = remaining.map(|remaining| remaining - 1);
             }
             // The watch resumes where it was when a node can be reached.
             Err(error @ Error::Unavailable(_)) => {
@@ -292,7 +292,7 @@ async fn watch(
     Ok(())
 }
 
-async fn show(session: &Session, event: pb::Event) {
+async fn print_event(session: &Session, event: pb::Event) {
     let item = event.item.unwrap_or_default();
     let (kind, colour) = match (event.deleted, event.expired) {
         (false, _) => ("set", Colour::Green),

@@ -27,7 +27,7 @@ pub(super) enum Leases {
         #[arg(value_parser = seconds)]
         seconds: f64,
     },
-    /// Renew a lease until Ctrl-C; exit with 1 if it ends
+    /// Renew a lease until Ctrl-C; exit with 1 if it expires or is revoked
     Keep {
         /// The lease
         id: u64,
@@ -35,7 +35,7 @@ pub(super) enum Leases {
         #[arg(long)]
         once: bool,
     },
-    /// End a lease and delete its keys
+    /// Revoke a lease and delete its keys
     Revoke {
         /// The lease
         id: u64,
@@ -54,17 +54,17 @@ impl Leases {
                 let ttl_ms = Duration::from_secs_f64(seconds).as_micros().div_ceil(1000) as u64;
                 let request = pb::GrantLeaseRequest { ttl_ms, ..<_>::default() };
                 let granted = send_in_session(client, request).await.map_err(failure("grant"))?;
-                show(session, granted.lease, granted.ttl_ms).await;
+                print_lease(session, granted.lease, granted.ttl_ms).await;
             }
             Self::Keep { id, once } => {
                 let ttl_ms = renew(client, id).await.map_err(failure("keep"))?;
                 if once {
-                    show(session, id, ttl_ms).await;
+                    print_lease(session, id, ttl_ms).await;
                     return Ok(());
                 }
                 let response = json!({ "id": id, "ttl_ms": ttl_ms });
                 session.respond(format!("lease {id} is kept alive"), response).await;
-                renew_until_it_ends(client, id, Duration::from_millis(ttl_ms)).await;
+                keep_alive(client, id, Duration::from_millis(ttl_ms)).await;
                 return Err(Failure::new(format!("lease {id} has ended")));
             }
             Self::Revoke { id } => {
@@ -87,7 +87,7 @@ impl Leases {
     }
 }
 
-async fn show(session: &Session, id: u64, ttl_ms: u64) {
+async fn print_lease(session: &Session, id: u64, ttl_ms: u64) {
     let text = format!("lease {id} ends in {} s", ttl_ms as f64 / 1e3);
     session.respond(text, json!({ "id": id, "ttl_ms": ttl_ms })).await;
 }
@@ -98,7 +98,8 @@ async fn renew(client: &Client, lease: u64) -> Result<u64, Error> {
     Ok(client.send(request).await?.ttl_ms)
 }
 
-async fn renew_until_it_ends(client: &Client, lease: u64, ttl: Duration) {
+/// Renews a lease until it has expired or was revoked.
+async fn keep_alive(client: &Client, lease: u64, ttl: Duration) {
     let client = client.with_deadline(ttl * 2 / 3);
     let mut next = Instant::now() + ttl / 3;
     loop {

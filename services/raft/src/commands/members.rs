@@ -29,7 +29,7 @@ pub(super) enum Members {
         #[arg(long)]
         learner: bool,
     },
-    /// Let a learner that has caught up vote
+    /// Make a learner a voter, if it has caught up
     Promote {
         /// The learner
         id: u64,
@@ -73,13 +73,13 @@ async fn list(session: &Session, client: &Client) -> Result<(), Failure> {
     let mut table = Table::new(["NODE", "ADDRESS", "ROLE", "MATCH", "SILENT"]);
     let members = members_of(status);
     for Member { id, address, role, match_index, silent_ms, snapshot } in &members {
-        let matches = match snapshot {
+        let progress = match snapshot {
             true => "receives a snapshot".into(),
             false => match_index.map_or_else(|| "-".into(), |index| index.to_string()),
         };
         let silent = silent_ms.map_or_else(|| "-".into(), |silent| format!("{silent} ms"));
         let role = (*role).into();
-        table.row([id.into(), address.into(), role, matches.into(), silent.into()]);
+        table.row([id.into(), address.into(), role, progress.into(), silent.into()]);
     }
     session.respond(table, members).await;
     Ok(())

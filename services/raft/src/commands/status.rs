@@ -71,12 +71,12 @@ pub(super) async fn rows(session: &Session, client: &Client) -> Vec<Row> {
     let client = &client.with_deadline(session.timeout().unwrap_or(DEADLINE));
     let mut rows = request_statuses(client, nodes).await;
     let members = latest(&rows).map(members_of).unwrap_or_default();
-    let others = members.into_iter().filter(|member| !rows.iter().any(|row| row.is(member)));
+    let others = members.into_iter().filter(|member| !rows.iter().any(|row| row.is_member(member)));
     let others = others.map(|member| (Some(member.id), member.address)).collect::<Vec<_>>();
     rows.extend(request_statuses(client, others).await);
     let members = latest(&rows).map(members_of).unwrap_or_default();
     for row in &mut rows {
-        row.member = members.iter().find(|member| row.is(member)).cloned();
+        row.member = members.iter().find(|member| row.is_member(member)).cloned();
         row.node = row.node.or(row.member.as_ref().map(|member| member.id));
     }
     rows.sort_by_cached_key(|row| (row.node.is_none(), row.node, row.address.clone()));
@@ -155,7 +155,7 @@ pub(super) fn members_of(status: &pb::GetStatusResponse) -> Vec<Member> {
 }
 
 impl Row {
-    fn is(&self, member: &Member) -> bool {
+    fn is_member(&self, member: &Member) -> bool {
         self.node.map_or(self.address == member.address, |id| id == member.id)
     }
 }

@@ -37,7 +37,7 @@ impl Service {
             store_bytes: view.store.bytes,
             leases: view.store.leases,
             sessions: view.store.sessions,
-            members: view.members.into_iter().map(member).collect(),
+            members: view.members.into_iter().map(member_status).collect(),
             change_pending: view.change_pending,
         }
     }
@@ -56,7 +56,7 @@ impl Service {
                 ClusterServiceClient::new(channel).get_status(pb::GetStatusRequest {}).await;
             response.map_err(|status| anyhow!("{address}: {}", reason(&status)))
         };
-        let own = &self.0.node.owner.cluster;
+        let local_cluster = &self.0.node.owner.cluster;
         let found = match tokio::time::timeout(NEW_MEMBER_TIMEOUT, request).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(error)) => {
@@ -66,10 +66,10 @@ impl Service {
                 return reject(format!("{address}: node {id} does not respond at this address"));
             }
         };
-        if found.cluster != *own {
+        if found.cluster != *local_cluster {
             let other = found.cluster;
             return reject(format!(
-                "{address}: this node belongs to cluster {other:?}, not {own:?}"
+                "{address}: this node belongs to cluster {other:?}, not {local_cluster:?}"
             ));
         }
         if found.id != id {
@@ -79,7 +79,7 @@ impl Service {
     }
 }
 
-fn member(view: MemberView) -> pb::MemberStatus {
+fn member_status(view: MemberView) -> pb::MemberStatus {
     let member = Member { address: view.address.into(), role: view.role };
     pb::MemberStatus {
         member: Some(wire::entry::encode_member(view.id, &member)),

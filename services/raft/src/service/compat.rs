@@ -1,5 +1,5 @@
 //! The `RaftService` of the course document (see `docs/origin.md`): the calls of its legacy client,
-//! translated to our service. Its values are numbers, which the store keeps as decimal text.
+//! translated to the native service. Its values are numbers, which the store keeps as decimal text.
 
 use proto::compat;
 use proto::compat::raft_service_server::{RaftService, RaftServiceServer};
@@ -42,8 +42,9 @@ impl RaftService for CompatService {
         &self,
         request: Request<compat::SetValRequest>,
     ) -> Result<Response<compat::SetValResponse>, Status> {
-        let ours = request.map(|it| pb::SetValRequest { key: it.key, value: it.value.to_string() });
-        Ok(self.0.set_val(ours).await?.map(|it| compat::SetValResponse { success: it.success }))
+        let native =
+            request.map(|it| pb::SetValRequest { key: it.key, value: it.value.to_string() });
+        Ok(self.0.set_val(native).await?.map(|it| compat::SetValResponse { success: it.success }))
     }
 
     async fn get_val(
@@ -52,8 +53,9 @@ impl RaftService for CompatService {
     ) -> Result<Response<compat::GetValResponse>, Status> {
         let found = self.0.get_val(request.map(|it| pb::GetValRequest { key: it.key })).await?;
         let pb::GetValResponse { success, value } = found.into_inner();
-        let no_number = |_| Status::out_of_range("the value is no int32; use `ensemble raft get`");
-        let value = if success { value.parse().map_err(no_number)? } else { 0 };
+        let not_a_number =
+            |_| Status::out_of_range("the value is no int32; use `ensemble raft get`");
+        let value = if success { value.parse().map_err(not_a_number)? } else { 0 };
         Ok(Response::new(compat::GetValResponse { success, value }))
     }
 }

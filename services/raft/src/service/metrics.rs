@@ -71,7 +71,7 @@ impl Metrics {
         self.failed_requests.add(1, &[KeyValue::new("reason", reason)]);
     }
 
-    pub(super) fn record_sync(&self, took: Duration) {
-        self.sync_duration.record(took.as_secs_f64(), &[]);
+    pub(super) fn record_sync(&self, duration: Duration) {
+        self.sync_duration.record(duration.as_secs_f64(), &[]);
     }
 }

@@ -48,7 +48,7 @@ impl Service {
         match tokio::time::timeout(RESPONSE_TIMEOUT, response).await {
             Ok(Ok(response)) => Ok(wire::encode(&response, self.0.node.id).message),
             Ok(Err(_)) => Err(Status::aborted("replaced by a newer call of the same member")),
-            Err(_) => Err(Status::deadline_exceeded("the node was idle")),
+            Err(_) => Err(Status::deadline_exceeded("the node did not respond in time")),
         }
     }
 

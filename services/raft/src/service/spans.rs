@@ -57,7 +57,7 @@ impl CommandSpans {
     }
 
     /// Starts the commit span of a command that the leader has appended.
-    pub(super) fn logged(&self, index: Index, trace: Trace) {
+    pub(super) fn appended(&self, index: Index, trace: Trace) {
         let span = self.telemetry.child_span("raft commit", SpanKind::Internal, trace);
         set_index(&span, index);
         self.spans.insert(SpanKey::Commit(index), span);

@@ -85,7 +85,7 @@ impl Service {
     }
 }
 
-/// Returns the response to a put, which has the same fields as that to a deletion.
+/// Converts the result of a put or a deletion, whose responses have the same fields.
 fn write_response(key: &Key, response: StoreResponse) -> Result<pb::PutResponse, Status> {
     match response {
         StoreResponse::Put { version, previous } | StoreResponse::Deleted { version, previous } => {

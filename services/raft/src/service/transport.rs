@@ -5,7 +5,7 @@
 //! entries that this one counted on. Removed members are forgotten, so they may rejoin with new
 //! data.
 //!
-//! A node that most voters reject ends only if it has just started. A running member never exits
+//! A node that most voters reject exits only if it has just started. A running member never exits
 //! because of a rejection: the addresses of its peers may belong to another cluster by now.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,14 +30,14 @@ use super::error::status_with_reason;
 use super::{Node, lock};
 use crate::wire;
 
-const FROM: &str = "ensemble-from";
-const TO: &str = "ensemble-to";
-const ADDRESS: &str = "ensemble-address";
-const CLUSTER: &str = "ensemble-cluster";
-const INITIAL_MEMBERS: &str = "ensemble-initial-members";
-const IDENTITY: &str = "ensemble-identity";
+const FROM_HEADER: &str = "ensemble-from";
+const TO_HEADER: &str = "ensemble-to";
+const ADDRESS_HEADER: &str = "ensemble-address";
+const CLUSTER_HEADER: &str = "ensemble-cluster";
+const INITIAL_MEMBERS_HEADER: &str = "ensemble-initial-members";
+const IDENTITY_HEADER: &str = "ensemble-identity";
 const NON_MEMBERS_LIMIT: usize = 16;
-/// How long after its start a rejected node may end.
+/// How long after its start a rejected node may exit.
 const START_PERIOD: Duration = Duration::from_secs(10);
 /// A link that is open for this long counts as accepted, because only a rejection has a response.
 const ACCEPTED_AFTER: Duration = Duration::from_secs(1);
@@ -57,7 +57,8 @@ struct LocalNode {
     is_rejected: watch::Sender<bool>,
     events: Events,
     started: Instant,
-    /// Stops this node. It is gone once a link has ended without a rejection.
+    /// Makes this node exit. It is `None` once a link has closed without a rejection, or after
+    /// `START_PERIOD`.
     reject: Mutex<Option<oneshot::Sender<anyhow::Error>>>,
 }
 
@@ -65,9 +66,9 @@ struct Peer {
     address: String,
     link: OneWayLink<pb::LinkRequest>,
     member: bool,
-    /// The number of links from it to this node.
+    /// The number of links from the peer to this node.
     incoming: usize,
-    /// The data identity that its latest link reported.
+    /// The directory identity that its latest link reported.
     identity: Option<u64>,
 }
 
@@ -119,7 +120,7 @@ impl PeerTransport {
             started: Instant::now(),
             reject: Mutex::new(Some(reject)),
         };
-        let peers = Self {
+        let transport = Self {
             local: Arc::new(local),
             connector: chassis.connector.clone(),
             traffic: chassis.traffic.clone(),
@@ -128,7 +129,7 @@ impl PeerTransport {
             known: Mutex::default(),
             callers: Mutex::default(),
         };
-        (peers, rejected)
+        (transport, rejected)
     }
 
     pub(super) fn connector(&self) -> Connector {
@@ -221,15 +222,15 @@ impl PeerTransport {
                 let request = local.link_request(to, outgoing)?;
                 let mut client = PeerServiceClient::new(channel);
                 let mut call = pin!(async { client.link(request).await.map(drop) });
-                let ended = match timeout(ACCEPTED_AFTER, &mut call).await {
-                    Ok(ended) => ended,
+                let result = match timeout(ACCEPTED_AFTER, &mut call).await {
+                    Ok(result) => result,
                     Err(_) => {
                         local.record_rejection(to, None);
                         call.await
                     }
                 };
-                local.record_end(to, &ended);
-                ended
+                local.record_link_result(to, &result);
+                result
             }
         };
         let inbox = self.inbox.clone();
@@ -248,7 +249,7 @@ impl PeerTransport {
     pub(super) fn send(&self, to: NodeId, message: &Message) -> bool {
         if let Some(kind) = response_kind(message)
             && let Some(caller) = lock(&self.callers).remove(&(to, kind))
-            // If the caller has gone away, the message goes to the node itself.
+            // If the call was cancelled, the message is sent over the link instead.
             && caller.send(message.clone()).is_ok()
         {
             return true;
@@ -258,7 +259,7 @@ impl PeerTransport {
         peer.link.send(wire::encode(message, self.local.me))
     }
 
-    /// Returns a receiver of the next response to this node.
+    /// Returns a receiver of the next response of this kind that the protocol sends to `from`.
     pub(super) fn wait_for_response(
         &self,
         from: NodeId,
@@ -269,7 +270,7 @@ impl PeerTransport {
         response
     }
 
-    /// Whether the node is a member other than this one.
+    /// Whether the node is a member, and not the local node.
     pub(super) fn is_member(&self, node: NodeId) -> bool {
         lock(&self.known).get(&node).is_some_and(|peer| peer.member)
     }
@@ -285,27 +286,30 @@ impl PeerTransport {
             value.ok_or_else(|| Status::invalid_argument(format!("{name}: missing")))
         };
         let malformed = |name: &str| Status::invalid_argument(format!("{name}: malformed"));
-        let from = text(FROM)?.parse().map(NodeId).map_err(|_| malformed(FROM))?;
-        let identity = u64::from_str_radix(text(IDENTITY)?, 16).map_err(|_| malformed(IDENTITY))?;
-        let (cluster, initial_members) = (text(CLUSTER)?, text(INITIAL_MEMBERS)?);
+        let from = text(FROM_HEADER)?.parse().map(NodeId).map_err(|_| malformed(FROM_HEADER))?;
+        let identity = u64::from_str_radix(text(IDENTITY_HEADER)?, 16)
+            .map_err(|_| malformed(IDENTITY_HEADER))?;
+        let (cluster, initial_members) = (text(CLUSTER_HEADER)?, text(INITIAL_MEMBERS_HEADER)?);
         let reject =
             |reason, message| status_with_reason(Code::FailedPrecondition, reason, message, []);
         if cluster != self.local.cluster {
-            let own = &self.local.cluster;
-            let message = format!("this is cluster {own:?}, not {cluster:?}: set RAFT_CLUSTER");
+            let expected = &self.local.cluster;
+            let message =
+                format!("this is cluster {expected:?}, not {cluster:?}: set RAFT_CLUSTER");
             return Err(reject("OTHER_CLUSTER", message));
         }
-        let both = !initial_members.is_empty() && !self.local.initial_members.is_empty();
-        if both && initial_members != self.local.initial_members {
-            let own = &self.local.initial_members;
+        let both_are_initial =
+            !initial_members.is_empty() && !self.local.initial_members.is_empty();
+        if both_are_initial && initial_members != self.local.initial_members {
+            let expected = &self.local.initial_members;
             let message = format!(
-                "this node has the initial members {own}, not {initial_members}; all nodes need \
-                 the same"
+                "this node has the initial members {expected}, not {initial_members}; all nodes \
+                 need the same"
             );
             return Err(reject("OTHER_INITIAL_MEMBERS", message));
         }
         // The sender attributes the responses to the node that it has dialled.
-        if let Ok(to) = text(TO)
+        if let Ok(to) = text(TO_HEADER)
             && to != self.local.me.0.to_string()
         {
             let (address, me) = (&self.local.address, self.local.me.0);
@@ -317,13 +321,13 @@ impl PeerTransport {
         // The identity of a node that is not a member is not recorded, because nothing depends on
         // its votes and entries. If it becomes a member while it is linked,
         // `Service::record_identities` records it.
-        let known = if self.is_member(from) {
-            let remembered = node.storage.record_peer(from, identity).await;
-            remembered.map_err(|error| Status::internal(format!("{error:#}")))?
+        let identity_matches = if self.is_member(from) {
+            let recorded = node.storage.record_peer(from, identity).await;
+            recorded.map_err(|error| Status::internal(format!("{error:#}")))?
         } else {
             node.storage.peer_identities().await.get(&from).is_none_or(|known| *known == identity)
         };
-        if !known || from == self.local.me {
+        if !identity_matches || from == self.local.me {
             let message = format!(
                 "node {} had another data directory before, or runs twice; stop one of them, or if \
                  the data is lost, remove the member and add it again",
@@ -331,7 +335,7 @@ impl PeerTransport {
             );
             return Err(reject("OTHER_IDENTITY", message));
         }
-        if !self.add_incoming_link(from, text(ADDRESS)?, identity) {
+        if !self.add_incoming_link(from, text(ADDRESS_HEADER)?, identity) {
             let message = format!(
                 "{NON_MEMBERS_LIMIT} other nodes that are not members are already connected"
             );
@@ -373,12 +377,12 @@ impl LocalNode {
     ) -> Result<Request<Outgoing<pb::LinkRequest>>, Status> {
         let mut request = Request::new(outgoing);
         for (name, value) in [
-            (FROM, self.me.0.to_string()),
-            (TO, to.0.to_string()),
-            (ADDRESS, self.address.clone()),
-            (CLUSTER, self.cluster.clone()),
-            (INITIAL_MEMBERS, self.initial_members.clone()),
-            (IDENTITY, format!("{:016x}", self.identity)),
+            (FROM_HEADER, self.me.0.to_string()),
+            (TO_HEADER, to.0.to_string()),
+            (ADDRESS_HEADER, self.address.clone()),
+            (CLUSTER_HEADER, self.cluster.clone()),
+            (INITIAL_MEMBERS_HEADER, self.initial_members.clone()),
+            (IDENTITY_HEADER, format!("{:016x}", self.identity)),
         ] {
             let value =
                 value.parse().map_err(|_| Status::internal(format!("{name}: not ASCII")))?;
@@ -388,8 +392,8 @@ impl LocalNode {
     }
 
     /// Records how a link has ended.
-    fn record_end(&self, peer: NodeId, ended: &Result<(), Status>) {
-        let rejection = ended.as_ref().err();
+    fn record_link_result(&self, peer: NodeId, result: &Result<(), Status>) {
+        let rejection = result.as_ref().err();
         let rejection = rejection.filter(|status| status.code() == Code::FailedPrecondition);
         if let Some(status) = rejection {
             let reason = status.get_details_error_info().map(|info| info.reason);
@@ -402,7 +406,7 @@ impl LocalNode {
     }
 
     /// Records why a peer rejects this node, or that it does not. If most of the other voters do,
-    /// a node that has just started stops, and any other reports it.
+    /// this node exits if it has just started, and otherwise publishes an event.
     fn record_rejection(&self, peer: NodeId, reason: Option<&str>) {
         let mut rejected_by = lock(&self.rejected_by);
         match reason {

@@ -81,7 +81,7 @@ impl Watchers {
         lock(&self.all).retain(|_, watcher| !watcher.started);
     }
 
-    /// Sends the current version to a watcher. Returns false if the watch has ended.
+    /// Sends the current version to a watcher. Returns false if the watch is closed.
     fn send_keep_alive(&self, request_id: RequestId) -> bool {
         let mut all = lock(&self.all);
         let Some(watcher) = all.get(&request_id) else { return false };
@@ -95,7 +95,7 @@ impl Watchers {
         true
     }
 
-    fn end(&self, request_id: RequestId, reason: Status) {
+    fn close(&self, request_id: RequestId, reason: Status) {
         if let Some(watcher) = lock(&self.all).remove(&request_id) {
             // An error means that the client has disconnected or its queue is full.
             let _ = watcher.sender.try_send(Err(reason));
@@ -116,17 +116,17 @@ impl Watcher {
         let after = *self.after.get_or_insert(applied.0);
         let first = pb::WatchResponse { events: Vec::new(), applied: after };
         let mut sent = self.send(first);
-        let wanted = events.iter().filter(|event| self.matches(event)).collect::<Vec<_>>();
-        let mut rest = wanted.as_slice();
+        let matching = events.iter().filter(|event| self.matches(event)).collect::<Vec<_>>();
+        let mut rest = matching.as_slice();
         while sent && !rest.is_empty() {
             // All events of one version must be in the same response.
             let mut count = rest.len().min(EVENTS_LIMIT);
             while count < rest.len() && rest[count].version == rest[count - 1].version {
                 count += 1;
             }
-            let (now, later) = rest.split_at(count);
-            let version = now[count - 1].version.0;
-            let events = now.iter().map(|event| wire::state::encode_event(event)).collect();
+            let (batch, later) = rest.split_at(count);
+            let version = batch[count - 1].version.0;
+            let events = batch.iter().map(|event| wire::state::encode_event(event)).collect();
             sent = self.send(pb::WatchResponse { events, applied: version });
             rest = later;
         }
@@ -135,8 +135,8 @@ impl Watcher {
     }
 
     fn send_events(&self, events: &[Arc<Event>], version: u64) -> bool {
-        let wanted = events.iter().filter(|event| self.matches(event));
-        let events = wanted.map(|event| wire::state::encode_event(event)).collect::<Vec<_>>();
+        let matching = events.iter().filter(|event| self.matches(event));
+        let events = matching.map(|event| wire::state::encode_event(event)).collect::<Vec<_>>();
         // This also removes watchers whose client has disconnected.
         !self.sender.is_closed()
             && (events.is_empty() || self.send(pb::WatchResponse { events, applied: version }))
@@ -199,9 +199,11 @@ impl Service {
         loop {
             tokio::select! {
                 () = shutdown.requested() => {
-                    return self.0.watchers.end(request_id, shutting_down());
+                    return self.0.watchers.close(request_id, shutting_down());
                 }
-                status = self.wait_for_removal() => return self.0.watchers.end(request_id, status),
+                status = self.wait_for_removal() => {
+                    return self.0.watchers.close(request_id, status);
+                }
                 () = tokio::time::sleep(KEEP_ALIVE_INTERVAL) => (),
             }
             if !self.0.watchers.send_keep_alive(request_id) {
@@ -269,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn installed_snapshot_ends_every_watch() {
+    fn installed_snapshot_closes_every_watch() {
         let (watchers, request_id, mut receiver) = started_watcher();
         watchers.disconnect_all();
         watchers.send_events(&[event(9)]);

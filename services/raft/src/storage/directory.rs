@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail};
 use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, open_directory, replace_file};
 
-const UNFINISHED: &str = ".new";
-const LOCK: &str = "LOCK";
+const UNFINISHED_SUFFIX: &str = ".new";
+const LOCK_FILE: &str = "LOCK";
 
 /// A data directory, locked until this is dropped.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Directory {
             .truncate(false)
             .write(true)
             .mode(0o600)
-            .open(path.join(LOCK))
+            .open(path.join(LOCK_FILE))
             .with_context(failed)?;
         match lock.try_lock() {
             Ok(()) => (),
@@ -59,9 +59,9 @@ impl Directory {
     }
 
     /// Removes the files that [`Self::create`] did not finish. Other files belong to the user.
-    pub(super) fn clear_unfinished(&self, is_ours: fn(&str) -> bool) -> io::Result<()> {
+    pub(super) fn clear_unfinished(&self, is_data_file: fn(&str) -> bool) -> io::Result<()> {
         for name in self.names()? {
-            if name.strip_suffix(UNFINISHED).is_some_and(is_ours) {
+            if name.strip_suffix(UNFINISHED_SUFFIX).is_some_and(is_data_file) {
                 self.remove(&name)?;
             }
         }
@@ -81,7 +81,7 @@ impl Directory {
         name: &str,
         fill: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<File> {
-        let unfinished = self.path.join(format!("{name}{UNFINISHED}"));
+        let unfinished = self.path.join(format!("{name}{UNFINISHED_SUFFIX}"));
         let mut file = OpenOptions::new()
             .create(true)
             .truncate(true)

@@ -59,7 +59,7 @@ impl LogState {
         self.entries.back().map_or(self.base, |entry| entry.id())
     }
 
-    /// Applies the next frame. `first` says whether it is the first of a segment.
+    /// Applies the next frame. `first` is true for the first frame of a segment.
     fn apply_frame(&mut self, frame: &Frame, first: bool) -> Result<(), String> {
         if self.frame_number > 0 && frame.number != self.frame_number + 1 {
             return Err(format!("frame {} follows frame {}", frame.number, self.frame_number));
@@ -157,8 +157,8 @@ impl LogState {
         let contained =
             usize::try_from(index.0 - self.base.index.0).expect("the entries were in memory");
         let dropped = self.entries.drain(..contained.min(self.entries.len())).next_back();
-        let at_end = dropped.map_or(self.base, |entry| entry.id());
-        if contained > 0 && at_end != self.snapshot {
+        let last_dropped = dropped.map_or(self.base, |entry| entry.id());
+        if contained > 0 && last_dropped != self.snapshot {
             return Err(format!("the snapshot at entry {index} is not of this log"));
         }
         self.base = self.snapshot;
@@ -187,7 +187,7 @@ struct Reader<'a> {
     directory: &'a Directory,
     origin: Origin,
     state: LogState,
-    /// The last segment with frames, and their end.
+    /// The last segment with frames, and the offset at which they end.
     current: Option<(Header, u64)>,
     /// Later segments, which were prepared in advance.
     unused: Vec<u64>,

@@ -41,8 +41,8 @@ impl Segment {
         let file = directory.create(&name(sequence), |file| {
             file.write_all(&header.encode())?;
             file.write_all(frame)?;
-            let left = size.saturating_sub((Header::LENGTH + frame.len()) as u64);
-            io::copy(&mut io::repeat(0).take(left), file).map(drop)
+            let padding = size.saturating_sub((Header::LENGTH + frame.len()) as u64);
+            io::copy(&mut io::repeat(0).take(padding), file).map(drop)
         })?;
         let end = (Header::LENGTH + frame.len()) as u64;
         Ok(Self { sequence, header, file, size: size.max(end), end })
@@ -86,7 +86,7 @@ pub(super) fn name(sequence: u64) -> String {
 
 pub(super) fn sequence(name: &str) -> Option<u64> {
     let sequence = name.strip_prefix("log-")?.parse().ok()?;
-    // A file such as `log-2` is not ours.
+    // A file such as `log-2` belongs to the user.
     (self::name(sequence) == name).then_some(sequence)
 }
 
@@ -94,7 +94,8 @@ pub(super) fn read(directory: &Directory, sequence: u64) -> anyhow::Result<(Head
     let name = name(sequence);
     let bytes = fs::read(directory.path.join(&name));
     let bytes = bytes.map_err(|error| directory.io_error(&format!("read {name}"), &error))?;
-    let header = Header::decode(KIND, &bytes).map_err(|why| directory.damage_error(&name, &why))?;
+    let header =
+        Header::decode(KIND, &bytes).map_err(|reason| directory.damage_error(&name, &reason))?;
     if header.name[0] != sequence {
         let reason = format!("its header says that it is segment {}", header.name[0]);
         return Err(directory.damage_error(&name, &reason));

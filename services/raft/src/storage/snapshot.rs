@@ -62,7 +62,7 @@ pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) 
     Ok(())
 }
 
-/// Reads the snapshot whose last entry is this one.
+/// Reads the snapshot that ends with the entry `last`.
 pub(super) fn read(
     directory: &Directory,
     origin: Origin,

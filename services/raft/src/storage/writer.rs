@@ -49,7 +49,7 @@ pub(super) struct Writer {
     hard_state: Option<(Term, Option<NodeId>)>,
     snapshot: EntryId,
     log: LogTerms,
-    /// The last entry of the log after the last write.
+    /// The last entry that is on disk.
     durable: EntryId,
     current: Segment,
     /// The last entry in the current segment.
@@ -128,8 +128,8 @@ impl Writer {
             }
             Job::WriteMeta(meta, done) => {
                 let outcome = self.run_unless_failed(|writer| {
-                    let wrote = meta.write(&writer.directory);
-                    wrote.map_err(|error| writer.directory.io_error("write meta", &error))
+                    let written = meta.write(&writer.directory);
+                    written.map_err(|error| writer.directory.io_error("write meta", &error))
                 });
                 let _ = done.send(outcome);
             }
@@ -239,11 +239,13 @@ impl Writer {
         if batch.iter().any(is_append) {
             self.last_index = self.log.last().index;
         }
-        let named = (self.snapshot.index > Index(0)).then(|| snapshot_name(self.snapshot));
-        // The segment begins with the latest hard state, which no earlier one may follow.
+        let snapshot_record =
+            (self.snapshot.index > Index(0)).then(|| snapshot_name(self.snapshot));
+        // The segment begins with the latest hard state, so older ones must not be written after
+        // it.
         batch.retain(|record| !matches!(record.record, Some(pb::record::Record::HardState(_))));
         let hard_state_record = self.hard_state.map(|(term, vote)| encode_hard_state(term, vote));
-        let records = hard_state_record.into_iter().chain(named).chain(batch).collect();
+        let records = hard_state_record.into_iter().chain(snapshot_record).chain(batch).collect();
         self.append(encode_frame(&encode_last(self.durable), &pb::Records { records }))
     }
 
@@ -267,10 +269,10 @@ impl Writer {
 
     /// Creates the next segment in the background.
     fn prepare_next_segment(&mut self) {
-        let make = self.segment_creator(self.current.sequence + 1);
+        let create_segment = self.segment_creator(self.current.sequence + 1);
         let thread = thread::Builder::new().name("raft-segment".into());
         // Without the thread, the segment is created when it is needed.
-        self.next_segment = thread.spawn(make).ok();
+        self.next_segment = thread.spawn(create_segment).ok();
     }
 
     /// Writes a snapshot in the background, after the one that is being written.
@@ -296,7 +298,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Names a written snapshot in the log, and then removes the files that it replaces.
+    /// Records the name of a written snapshot in the log, and then removes the files that it
+    /// replaces.
     fn snapshot_written(&mut self, name: EntryId, outcome: io::Result<()>) -> anyhow::Result<()> {
         let failed = |error| self.directory.io_error("write a snapshot", &error);
         outcome.map_err(failed)?;
@@ -364,11 +367,11 @@ fn snapshot_name(EntryId { index, term }: EntryId) -> pb::Record {
 }
 
 /// Encodes a frame that is not sealed yet.
-fn encode_frame(before: &[u8], records: &pb::Records) -> Vec<u8> {
+fn encode_frame(prefix: &[u8], records: &pb::Records) -> Vec<u8> {
     let mut frame =
-        Vec::with_capacity(FRAME_HEADER + before.len() + records.encoded_len() + ALIGNMENT);
+        Vec::with_capacity(FRAME_HEADER + prefix.len() + records.encoded_len() + ALIGNMENT);
     frame.resize(FRAME_HEADER, 0);
-    frame.extend_from_slice(before);
+    frame.extend_from_slice(prefix);
     records.encode(&mut frame).expect("memory grows as it must");
     frame
 }

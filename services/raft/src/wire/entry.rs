@@ -94,8 +94,8 @@ pub(crate) fn encode_entries(entries: &[Arc<Entry>]) -> Vec<pb::Entry> {
     entries.iter().map(|entry| encode_entry(entry)).collect()
 }
 
-/// Encodes entries for the disk, without traces because these end before the entries are read
-/// again.
+/// Encodes entries for the disk, without trace contexts, because a trace is finished before its
+/// entry is read again.
 pub(crate) fn encode_for_disk(entries: &[Arc<Entry>]) -> Vec<pb::Entry> {
     let mut entries = encode_entries(entries);
     for entry in &mut entries {
@@ -132,12 +132,12 @@ pub(crate) fn decode_entries(entries: Vec<pb::Entry>) -> Parsed<Vec<Arc<Entry>>>
         let reason = format!("{} items; at most {ENTRIES_LIMIT}", entries.len());
         return Err(field_error("entries", reason));
     }
-    let mut read: Vec<Arc<Entry>> = Vec::with_capacity(entries.len());
+    let mut decoded: Vec<Arc<Entry>> = Vec::with_capacity(entries.len());
     for (number, entry) in entries.into_iter().enumerate() {
-        let within = |wrong: FieldError| wrong.within(&format!("entries[{number}]"));
+        let within = |error: FieldError| error.within(&format!("entries[{number}]"));
         let entry = decode_entry(entry).map_err(within)?;
-        if let Some(before) = read.last() {
-            let reason = if entry.index != before.index.next() {
+        if let Some(before) = decoded.last() {
+            let in_order = if entry.index != before.index.next() {
                 Err(field_error("index", format!("{} after {}", entry.index, before.index)))
             } else if entry.term < before.term {
                 Err(field_error("term", format!("{:?} after {:?}", entry.term, before.term)))
@@ -146,11 +146,11 @@ pub(crate) fn decode_entries(entries: Vec<pb::Entry>) -> Parsed<Vec<Arc<Entry>>>
             } else {
                 Ok(())
             };
-            reason.map_err(within)?;
+            in_order.map_err(within)?;
         }
-        read.push(Arc::new(entry));
+        decoded.push(Arc::new(entry));
     }
-    Ok(read)
+    Ok(decoded)
 }
 
 pub(crate) fn encode_command(command: &Command) -> pb::Command {
@@ -236,7 +236,7 @@ pub(crate) fn encode_condition(condition: &Condition) -> Option<pb::Condition> {
 /// Decodes a condition. An empty one always holds.
 pub(crate) fn decode_condition(condition: Option<pb::Condition>) -> Parsed<Condition> {
     use pb::condition::Condition as Wire;
-    let within = |wrong: FieldError| wrong.within("condition");
+    let within = |error: FieldError| error.within("condition");
     match condition.and_then(|condition| condition.condition) {
         None => Ok(Condition::Always),
         Some(Wire::Absent(pb::Empty {})) => Ok(Condition::Absent),
@@ -259,7 +259,7 @@ pub(crate) fn decode_configuration(configuration: pb::Configuration) -> Parsed<C
     }
     let mut members = BTreeMap::new();
     for (number, member) in configuration.members.into_iter().enumerate() {
-        let within = |wrong: FieldError| wrong.within(&format!("members[{number}]"));
+        let within = |error: FieldError| error.within(&format!("members[{number}]"));
         let (id, member) = decode_member(member).map_err(within)?;
         if members.last_key_value().is_some_and(|(&before, _)| id <= before) {
             return Err(within(field_error("id", "not in order")));

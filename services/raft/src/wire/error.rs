@@ -48,7 +48,8 @@ pub(crate) fn decode_error(error: &pb::Error) -> Parsed<Error> {
         Ok(Reason::LastVoter) => Error::LastVoter,
         Ok(Reason::NoTransferTarget) => Error::NoTransferTarget,
         Ok(Reason::TooManyMembers) => Error::TooManyMembers,
-        // Each node checks the requests of its own clients, so this is a difference in versions.
+        // Each node checks the requests of its own clients, so the leader must run another program
+        // version.
         Ok(Reason::Invalid) => Error::Invalid("command", "contradicts the limits of the leader"),
         Ok(Reason::Unspecified) | Err(_) => {
             return Err(field_error("reason", format!("{} is not a known value", error.reason)));

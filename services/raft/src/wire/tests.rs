@@ -24,8 +24,8 @@ const PEER: NodeId = NodeId(2);
 
 fn assert_round_trip(message: &Message) {
     let bytes = encode(message, PEER).encode_to_vec();
-    let back = decode(pb::LinkRequest::decode(&bytes[..]).unwrap(), PEER).unwrap();
-    assert!(back == *message, "{message:?} came back as {back:?}");
+    let decoded = decode(pb::LinkRequest::decode(&bytes[..]).unwrap(), PEER).unwrap();
+    assert!(decoded == *message, "{message:?} came back as {decoded:?}");
 }
 
 fn command(action: Action) -> Command {
@@ -386,8 +386,8 @@ fn decoder_accepts_exactly_the_valid_commands() {
     let mut rejected = 0;
     for action in actions {
         let allowed = store::check(&action);
-        let back = decode_command(encode_command(&command(action.clone())));
-        assert_eq!(allowed.is_ok(), back.is_ok(), "{action:?}: {allowed:?}, {back:?}");
+        let decoded = decode_command(encode_command(&command(action.clone())));
+        assert_eq!(allowed.is_ok(), decoded.is_ok(), "{action:?}: {allowed:?}, {decoded:?}");
         rejected += usize::from(allowed.is_err());
     }
     assert!(rejected > 10, "{rejected}");

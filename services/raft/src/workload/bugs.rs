@@ -84,7 +84,7 @@ fn read_locally(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
 /// A cluster and its clients in the simulator.
 #[derive(Default)]
 struct Cluster {
-    values: u64,
+    last_value: u64,
     leaders: BTreeMap<Term, NodeId>,
 }
 
@@ -111,8 +111,8 @@ impl Model for Cluster {
             let request = Request::Read(request_id, Query::Get(key), Route::Forward);
             return ("get", json!({ "key": name }), request);
         }
-        self.values += 1;
-        let text = self.values.to_string();
+        self.last_value += 1;
+        let text = self.last_value.to_string();
         let (value, condition) = (text.as_bytes().into(), Condition::Always);
         let action = Action::Put { key, value, lease: None, condition };
         let request = Request::Propose(request_id, action.into(), Route::Forward);

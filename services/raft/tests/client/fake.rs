@@ -171,7 +171,7 @@ impl Node {
         let fault = {
             let mut state = state();
             state.calls.push(Call { node: self.id, method, session_sequence });
-            let position = state.faults.iter().position(|(of, _)| *of == method);
+            let position = state.faults.iter().position(|(name, _)| *name == method);
             position.map(|position| state.faults.remove(position).1)
         };
         let work = || {
@@ -185,7 +185,7 @@ impl Node {
     }
 }
 
-/// Implements the service, whose other methods no test calls.
+/// Implements the service. The methods that no test calls return UNIMPLEMENTED.
 macro_rules! implement {
     ({ $($used:tt)* } $($method:ident($request:ident) -> $response:ident;)*) => {
         #[tonic::async_trait]

@@ -18,9 +18,9 @@ async fn new_leader_is_found_with_one_redirect() {
         for _ in 0..3 {
             client.send(put("2")).await.unwrap();
         }
-        let nodes: Vec<_> = fake.calls("put").split_off(before);
-        assert_eq!(nodes.len(), 4, "the old leader, which names the new one, is called once");
-        assert!(nodes[1..].iter().all(|call| call.node == leader), "{nodes:?}");
+        let calls: Vec<_> = fake.calls("put").split_off(before);
+        assert_eq!(calls.len(), 4, "the old leader, which names the new one, is called once");
+        assert!(calls[1..].iter().all(|call| call.node == leader), "{calls:?}");
     }
 }
 
@@ -66,7 +66,8 @@ async fn reads_use_every_node_but_an_unresponsive_one() {
     for _ in 0..3 {
         client.send_to_any(get()).await.unwrap();
     }
-    // The node is avoided for half a second at least, which a busy machine may need for the reads.
+    // The node is avoided for at least half a second, but the reads may take longer on a busy
+    // machine.
     if started.elapsed() < Duration::from_millis(400) {
         let attempts = fake.calls("get").split_off(10);
         assert!(

@@ -37,7 +37,7 @@ async fn command_with_unknown_outcome_is_retried_with_the_same_number() {
 }
 
 #[tokio::test]
-async fn ended_session_is_not_reopened() {
+async fn closed_session_is_not_reopened() {
     let fake = Fake::start(3).await;
     let mut session = client(&fake).session();
     session.send(put("1")).await.unwrap();

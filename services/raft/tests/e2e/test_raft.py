@@ -14,7 +14,7 @@ STORE = "ensemble.raft.v1.StoreService"
 PROFILE = ("--profile", "raft")
 NODES = [f"raft-{number}" for number in range(1, 6)]
 # The output of a fault test that has passed.
-PASSED = "raft keeps its word"
+PASSED = "raft passed:"
 
 
 def port(node: str) -> int:
@@ -116,7 +116,7 @@ def test_keys_survive_compose_down_and_up(cluster):
 
 
 def test_fault_test_passes_while_containers_are_killed_frozen_and_partitioned(cluster):
-    faults = ["--faults", "kill,freeze,cut", "--for", "10s"]
+    faults = ["--faults", "kill,freeze,partition", "--for", "10s"]
     assert PASSED in cli.ensemble("test", "raft", "--running", *faults)
     wait_until_ready()
 

@@ -172,7 +172,7 @@ async fn node_with_swapped_addresses_of_its_peers_does_not_start() {
 }
 
 #[tokio::test]
-async fn member_outlasts_another_cluster_at_the_addresses_of_its_peers() {
+async fn member_survives_another_cluster_at_the_addresses_of_its_peers() {
     let mut cluster = Cluster::start(3, &[]).await;
     let member = cluster.leader().await;
     let others = cluster.ids().into_iter().filter(|id| *id != member).collect::<Vec<_>>();
@@ -194,8 +194,8 @@ async fn member_outlasts_another_cluster_at_the_addresses_of_its_peers() {
         matches!(status.await.unwrap(), health::Status::Serving)
     };
     let node = &cluster.nodes[&member];
-    let report = "is not ready, because most voters reject it: this is cluster";
-    until(node, async || (node.log().contains(report) && !is_ready().await).then_some(())).await;
+    let message = "is not ready, because most voters reject it: this is cluster";
+    until(node, async || (node.log().contains(message) && !is_ready().await).then_some(())).await;
     drop(foreign_nodes);
     for id in others {
         cluster.run(id);

@@ -59,8 +59,8 @@ impl Cluster {
         if self.initial_size < id {
             variables.insert("RAFT_ADDRESS".to_owned(), self.addresses[&id].clone());
         }
-        let own = self.variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
-        variables.extend(own);
+        let extra = self.variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+        variables.extend(extra);
         variables
     }
 
@@ -115,8 +115,8 @@ impl Cluster {
         client.send_to(self.address(id), pb::GetStatusRequest {}).await.ok()
     }
 
-    /// Removes a member. This is repeated while the leader or the members change, and then an
-    /// earlier request may have been executed.
+    /// Removes a member. Retries while the leader or the members change. "Does not exist" counts as
+    /// success if an earlier attempt may have been executed.
     pub(crate) async fn remove(&self, id: u64) {
         let (client, started, mut may_be_executed) = (self.client(), Instant::now(), false);
         while let Err(error) = client.send(pb::RemoveMemberRequest { id, route: 0 }).await {
@@ -149,8 +149,8 @@ impl Cluster {
     pub(crate) async fn wait_for_replication(&self) {
         let leader = self.leader().await;
         let target = self.status(leader).await.commit;
-        let has_all = |status: &pb::GetStatusResponse| target <= status.applied;
-        self.until(|statuses| statuses.iter().all(has_all).then_some(())).await;
+        let is_caught_up = |status: &pb::GetStatusResponse| target <= status.applied;
+        self.until(|statuses| statuses.iter().all(is_caught_up).then_some(())).await;
     }
 
     pub(crate) async fn wait_for_voter(&self, id: u64) {
@@ -166,7 +166,10 @@ impl Cluster {
     }
 
     /// Waits until the statuses of all running nodes meet a condition.
-    async fn until<T>(&self, mut met: impl FnMut(&[pb::GetStatusResponse]) -> Option<T>) -> T {
+    async fn until<T>(
+        &self,
+        mut condition: impl FnMut(&[pb::GetStatusResponse]) -> Option<T>,
+    ) -> T {
         let started = Instant::now();
         loop {
             let mut statuses = Vec::new();
@@ -174,7 +177,7 @@ impl Cluster {
                 statuses.extend(self.try_status(*id).await);
             }
             if statuses.len() == self.nodes.len()
-                && let Some(value) = met(&statuses)
+                && let Some(value) = condition(&statuses)
             {
                 return value;
             }

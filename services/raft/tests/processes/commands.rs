@@ -68,7 +68,7 @@ async fn keys_and_changes_are_listed_in_order() {
     let lines = changes.text.lines().collect::<Vec<_>>();
     assert!(lines[0].ends_with(" set b/2 x") && lines[3].ends_with(" deleted b/2"), "{lines:?}");
     assert_eq!([&changes.json[0]["value"], &changes.json[3]["event"]], ["x", "deleted"]);
-    // These are more than fit into a page, and into the history.
+    // These values exceed both a page and the history.
     let client = cluster.client();
     for number in 0..6 {
         client.send(put(format!("d/{number}"), vec![b'x'; 1 << 20])).await.unwrap();
@@ -91,7 +91,7 @@ async fn keys_and_changes_are_listed_in_order() {
 }
 
 #[tokio::test]
-async fn leases_are_kept_until_they_end() {
+async fn lease_is_kept_alive_until_it_is_revoked() {
     let (mut cluster, shell) = start(3, &[]).await;
     let lease = &shell.succeed("lease grant 10").await.json[0];
     assert_eq!(lease["ttl_ms"], 10_000);
@@ -103,7 +103,7 @@ async fn leases_are_kept_until_they_end() {
     let revoke = async {
         let leader = cluster.leader().await;
         cluster.kill(leader);
-        // It is renewed when another lease of the same length has ended.
+        // The lease must have been renewed if it outlives a later one with the same TTL.
         let other = &shell.succeed("lease grant 10").await.json[0]["id"];
         shell.succeed(&format!("put other me --lease {other}")).await;
         let ended = shell.succeed("watch other --after 0 --count 2").await;
@@ -124,7 +124,7 @@ async fn status_shows_every_node_and_which_do_not_respond() {
     let rows = table.lines().collect::<Vec<_>>();
     assert!(rows[1].starts_with("1 ") && rows[2].starts_with("2 "), "{table}");
     assert!(table.contains("leader") && table.contains("follower"), "{table}");
-    // The other one is known to the node at the only address.
+    // A shell with one address learns of the other node from the first.
     let one = Shell::new(&COMMANDS, &[cluster.address(1).to_owned()]);
     assert_eq!(one.succeed("status").await.json[0].as_array().map(Vec::len), Some(2));
 
@@ -153,7 +153,7 @@ async fn members_and_leadership_change() {
     let add = format!("member add {other} {} --learner", cluster.address(other));
     eventually(&shell, &add).await;
     assert_eq!(member_role().await, "learner");
-    // It has to catch up first.
+    // The learner has to catch up first.
     eventually(&shell, &format!("member promote {other}")).await;
     assert_eq!(member_role().await, "voter");
     let error = shell.fail("member promote 9", 1).await;

@@ -33,14 +33,16 @@ async fn torn_write_keeps_all_durable_records() {
             ends[0] + usize::try_from(workload.random_below((last - ends[0]) as u64)).unwrap();
         let durable = ends.partition_point(|&end| end <= torn_at) - 1;
         let mut torn = bytes[..torn_at].to_vec();
-        let frame = ends[durable + 1] - torn_at;
+        let missing_bytes = ends[durable + 1] - torn_at;
         match number % 4 {
             // The file is shorter, or ends with zeros, with random bytes, or with missing
             // blocks.
             0 => (),
             1 => torn.resize(bytes.len(), 0),
             2 => {
-                torn.extend((0..frame).map(|_| u8::try_from(workload.random_below(256)).unwrap()));
+                torn.extend(
+                    (0..missing_bytes).map(|_| u8::try_from(workload.random_below(256)).unwrap()),
+                );
                 torn.resize(bytes.len(), 0);
             }
             _ => {
@@ -57,9 +59,9 @@ async fn torn_write_keeps_all_durable_records() {
         let (storage, recovered) = open(directory.path());
         let recovered_state = states.iter().rposition(|model| model.matches(&recovered));
         // The torn frame is complete if only zeros are missing.
-        let whole = [Some(durable), Some(durable + 1)];
+        let allowed = [Some(durable), Some(durable + 1)];
         assert!(
-            whole.contains(&recovered_state),
+            allowed.contains(&recovered_state),
             "{recovered_state:?} for {durable}, torn at {torn_at}: {number}"
         );
 
@@ -109,27 +111,27 @@ async fn crash_at_any_step_of_a_snapshot_is_recovered() {
     }
     // The crash came during the removal of the replaced segments.
     let old = files(before.path(), "log-");
-    let gone = old.iter().filter(|log| !after.path().join(log.file_name().unwrap()).exists());
-    let gone = gone.collect::<Vec<_>>();
-    assert!(gone.len() >= 2, "{gone:?}");
-    for left in 0..=gone.len() {
+    let replaced = old.iter().filter(|log| !after.path().join(log.file_name().unwrap()).exists());
+    let replaced = replaced.collect::<Vec<_>>();
+    assert!(replaced.len() >= 2, "{replaced:?}");
+    for removed in 0..=replaced.len() {
         let directory = copy(after.path());
-        for path in gone[left..].iter().copied().chain([first]) {
+        for path in replaced[removed..].iter().copied().chain([first]) {
             fs::copy(path, directory.path().join(path.file_name().unwrap())).unwrap();
         }
         let (storage, recovered) = open(directory.path());
         assert_eq!((recovered.snapshot.index, recovered.last()), (Index(9), Index(10)));
         storage.close().await.unwrap();
         assert_eq!(files(directory.path(), "snapshot-").len(), 1);
-        assert!(!directory.path().join(gone[0].file_name().unwrap()).exists());
+        assert!(!directory.path().join(replaced[0].file_name().unwrap()).exists());
     }
 }
 
 #[tokio::test]
 async fn crash_during_initialization_is_recovered() {
-    let whole = tempfile::tempdir().unwrap();
-    open(whole.path()).0.close().await.unwrap();
-    let log = &files(whole.path(), "log-")[0];
+    let initialized = tempfile::tempdir().unwrap();
+    open(initialized.path()).0.close().await.unwrap();
+    let log = &files(initialized.path(), "log-")[0];
     let directory = tempfile::tempdir().unwrap();
     fs::copy(log, directory.path().join(log.file_name().unwrap())).unwrap();
     fs::write(directory.path().join("meta.new"), "ensemble").unwrap();

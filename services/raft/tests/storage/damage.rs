@@ -49,9 +49,9 @@ async fn damaged_snapshot_is_rejected() {
         let directory = copy_with_change(original.path(), file, |bytes| bytes[at] ^= 4);
         assert_rejected(directory.path(), file, at);
     }
-    for left in (0..length).step_by(20) {
-        let directory = copy_with_change(original.path(), file, |bytes| bytes.truncate(left));
-        assert_rejected(directory.path(), file, left);
+    for kept_bytes in (0..length).step_by(20) {
+        let directory = copy_with_change(original.path(), file, |bytes| bytes.truncate(kept_bytes));
+        assert_rejected(directory.path(), file, kept_bytes);
     }
     fs::remove_file(file).unwrap();
     assert_rejected(original.path(), file, 0);

@@ -26,7 +26,7 @@ fn limit_file_size(bytes: Option<u64>) {
 fn child_with_a_full_disk() {
     let Some(path) = child_variable(FULL_DISK_CHILD) else { return };
     run(async {
-        // The signal SIGXFSZ would end the process at the limit.
+        // The signal SIGXFSZ would kill the process at the limit.
         let _signal = signal(SignalKind::from_raw(25)).unwrap();
         full_log(&Path::new(&path).join("log")).await;
         full_snapshot(&Path::new(&path).join("taken"), false).await;

@@ -22,9 +22,9 @@ async fn durable_records_survive_a_restart() {
             storage.persist(workload.batch(&mut model)).await.unwrap();
             if workload.random_below(12) == 0 || batch == 40 {
                 storage.close().await.unwrap();
-                let (again, recovered) = open(directory.path());
+                let (reopened, recovered) = open(directory.path());
                 assert!(model.matches(&recovered), "seed {seed}: {recovered:?} for {model:?}");
-                storage = again;
+                storage = reopened;
             }
         }
         storage.close().await.unwrap();

@@ -72,9 +72,9 @@ impl Recovered {
                 }
                 Record::Install(read) => {
                     assert!(recovered.entries.is_empty() && recovered.hard_state.is_none());
-                    let wrote = snapshot(read.last.index.0, read.last.term.0);
-                    assert_eq!(read.configuration, wrote.configuration);
-                    assert!(Iterator::eq(read.store.chunks(), wrote.store.chunks()));
+                    let expected = snapshot(read.last.index.0, read.last.term.0);
+                    assert_eq!(read.configuration, expected.configuration);
+                    assert!(Iterator::eq(read.store.chunks(), expected.store.chunks()));
                     recovered.snapshot = read.last;
                 }
                 Record::Compact(_) => panic!("recovery returns no such record"),
@@ -136,10 +136,12 @@ impl Model {
 
     /// Whether the storage has recovered this state, with any of the snapshots that may be durable.
     pub(crate) fn matches(&self, recovered: &Recovered) -> bool {
-        let snapshots = recovered.snapshot == self.installed
+        let snapshot_matches = recovered.snapshot == self.installed
             || self.background_snapshots.contains(&recovered.snapshot);
         let after = self.entries.iter().filter(|entry| recovered.snapshot.index < entry.index);
-        snapshots && recovered.hard_state == self.hard_state && after.eq(recovered.entries.iter())
+        snapshot_matches
+            && recovered.hard_state == self.hard_state
+            && after.eq(recovered.entries.iter())
     }
 }
 

@@ -41,17 +41,17 @@ impl Cluster {
         master.serving(address, POLL_INTERVAL).await?;
         let mut processes = vec![master];
         for number in 1..=workers {
-            let [own] = free_addresses::<1>();
+            let [worker_address] = free_addresses::<1>();
             let mut command = Command::new(env!("CARGO_BIN_EXE_task-worker"));
             command
                 .env_clear()
                 .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
                 .env("TASKS_ID", number.to_string());
-            command.env("TASKS_ADDRESS", own.to_string());
+            command.env("TASKS_ADDRESS", worker_address.to_string());
             command.env("TASKS_MASTERS", address.to_string());
             command.env("TMPDIR", directory.path());
             let mut worker = Process::start("task-worker", command)?;
-            worker.serving(own, POLL_INTERVAL).await?;
+            worker.serving(worker_address, POLL_INTERVAL).await?;
             processes.push(worker);
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);

@@ -31,7 +31,7 @@ pub(super) async fn memory() -> anyhow::Result<Section> {
 
 pub(super) async fn latency(quick: bool) -> anyhow::Result<Section> {
     let cluster = Cluster::start(Cluster::directory()?, 1).await?;
-    let (mut client, mut taken) = (cluster.client.clone(), Vec::new());
+    let (mut client, mut latencies) = (cluster.client.clone(), Vec::new());
     for _ in 0..if quick { 5 } else { 50 } {
         // Lets the system become idle after the previous task.
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -40,9 +40,9 @@ pub(super) async fn latency(quick: bool) -> anyhow::Result<Section> {
         let request = pb::FollowRequest { id, ..pb::FollowRequest::default() };
         let mut events = client.follow(request).await?.into_inner();
         while events.message().await?.context("no output")?.data.is_empty() {}
-        taken.push(started.elapsed().as_secs_f64() * 1e3);
+        latencies.push(started.elapsed().as_secs_f64() * 1e3);
     }
-    let Spread { median, min, max } = Spread::of(taken);
+    let Spread { median, min, max } = Spread::of(latencies);
     let mut section = Section::new("latency", "");
     let figure = Figure::new("from a submission to the first output, median", "ms", median);
     section.add(figure.goal(Goal::AtMost(10.0)).stretch_goal(Goal::AtMost(5.0)));
@@ -51,10 +51,10 @@ pub(super) async fn latency(quick: bool) -> anyhow::Result<Section> {
 }
 
 /// Synced appends per second, one at a time.
-fn appends(length: Duration) -> anyhow::Result<f64> {
+fn appends(duration: Duration) -> anyhow::Result<f64> {
     let mut file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR"))?;
     let (started, mut count) = (Instant::now(), 0);
-    while started.elapsed() < length {
+    while started.elapsed() < duration {
         file.write_all(&[b'-'; 256]).and_then(|()| file.sync_data())?;
         count += 1;
     }
@@ -62,9 +62,9 @@ fn appends(length: Duration) -> anyhow::Result<f64> {
 }
 
 /// Submissions per second by clients that each have one request in flight.
-async fn submit(cluster: &Cluster, length: Duration) -> anyhow::Result<f64> {
+async fn submit(cluster: &Cluster, duration: Duration) -> anyhow::Result<f64> {
     let mut clients = JoinSet::new();
-    let end = Instant::now() + length;
+    let end = Instant::now() + duration;
     for _ in 0..CLIENTS {
         let mut client = cluster.client.clone();
         clients.spawn(async move {
@@ -79,16 +79,16 @@ async fn submit(cluster: &Cluster, length: Duration) -> anyhow::Result<f64> {
             tally
         });
     }
-    Ok(Tally::collect(clients, length).await?.rate())
+    Ok(Tally::collect(clients, duration).await?.rate())
 }
 
 pub(super) async fn submissions(quick: bool) -> anyhow::Result<Section> {
-    let length = Duration::from_millis(if quick { 300 } else { 3_000 });
+    let duration = Duration::from_millis(if quick { 300 } else { 3_000 });
     let cluster = Cluster::start(Cluster::directory()?, 0).await?;
     let (mut ours, mut disk) = (Vec::new(), Vec::new());
     for _ in 0..3 {
-        disk.push(appends(length / 3)?);
-        ours.push(submit(&cluster, length).await?);
+        disk.push(appends(duration / 3)?);
+        ours.push(submit(&cluster, duration).await?);
     }
     let mut section = Section::new("submissions", "one synced append of 256 bytes at a time");
     let ratio = Spread::of_ratios(&ours, &disk);
@@ -133,11 +133,11 @@ pub(super) async fn shell(peers: &Peers, quick: bool) -> anyhow::Result<Section>
     let mut section =
         Section::new("`true` in a shell", "Celery with Redis, or Dask, which saves nothing");
     let median = |rates: &[f64]| (!rates.is_empty()).then(|| Spread::of(rates.to_vec()).median);
-    for (name, peer, goals) in [("Celery", &celery, true), ("Dask", &dask, false)] {
+    for (name, peer, has_goals) in [("Celery", &celery, true), ("Dask", &dask, false)] {
         let ratio = (!peer.is_empty()).then(|| Spread::of_ratios(&ours, peer));
         let figure = Figure::new(format!("two workers, and {name}"), "per second", median(&ours));
         let figure = figure.against(median(peer)).by_rounds(ratio);
-        section.add(match goals {
+        section.add(match has_goals {
             true => figure.goal(Goal::RatioAtLeast(3.0)).stretch_goal(Goal::RatioAtLeast(4.0)),
             false => figure,
         });
@@ -163,7 +163,7 @@ async fn fill(directory: &std::path::Path, count: u64) -> anyhow::Result<()> {
 
 pub(super) async fn large(quick: bool) -> anyhow::Result<Section> {
     let (tasks, calls) = if quick { (10_000, 20) } else { (1_000_000, 200) };
-    let length = Duration::from_millis(if quick { 300 } else { 2_000 });
+    let duration = Duration::from_millis(if quick { 300 } else { 2_000 });
     let mut results = Vec::new();
     for is_large in [false, true] {
         let mut cluster = Cluster::start(Cluster::directory()?, 0).await?;
@@ -177,14 +177,14 @@ pub(super) async fn large(quick: bool) -> anyhow::Result<Section> {
         run_tasks(&cluster, 2 * CLIENTS).await?;
         let leased = run_tasks(&cluster, if quick { 512 } else { 2_048 }).await?;
         cluster = cluster.restart(0).await?;
-        let mut taken = Vec::new();
+        let mut latencies = Vec::new();
         for _ in 0..calls {
             let started = Instant::now();
             cluster.client.list(pb::ListRequest::default()).await?;
-            taken.push(started.elapsed().as_secs_f64() * 1e3);
+            latencies.push(started.elapsed().as_secs_f64() * 1e3);
         }
-        let submitted = submit(&cluster, length).await?;
-        results.push((Spread::of(taken).median, submitted, leased));
+        let submitted = submit(&cluster, duration).await?;
+        results.push((Spread::of(latencies).median, submitted, leased));
     }
     let [(list, submitted, leased), (large_list, large_submitted, large_leased)] = results[..]
     else {

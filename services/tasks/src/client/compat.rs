@@ -17,12 +17,12 @@ const REST_PORT: u16 = 9092;
 /// The maximum size of the status line of a response.
 const STATUS_LINE_LIMIT: u64 = 1 << 10;
 
-/// Whether the server does not have our service.
+/// Whether the server does not implement `TaskService`.
 pub(crate) fn is_unimplemented(error: &CallError) -> bool {
     matches!(error, CallError::Rejected(status) if status.code() == Code::Unimplemented)
 }
 
-/// Adds the remedy to the error of a server that does not have our service.
+/// Adds the remedy to the error of a server that does not implement `TaskService`.
 pub(super) fn explain(error: CallError) -> CallError {
     let reason = "this server is not an Ensemble master; a legacy master supports only `submit`";
     if is_unimplemented(&error) {
@@ -37,8 +37,8 @@ pub(crate) fn rest_address(grpc_address: &str) -> String {
     format!("{}:{REST_PORT}", grpc_address.rsplit_once(':').unwrap_or_default().0)
 }
 
-/// Whether a legacy master serves REST here. Unlike ours, it has no `/health`.
-pub(crate) async fn is_at(address: &str, deadline: Duration) -> bool {
+/// Whether a legacy master serves REST at this address. Unlike a native one, it has no `/health`.
+pub(crate) async fn is_legacy_master(address: &str, deadline: Duration) -> bool {
     matches!(timeout(deadline, request(address, "GET /health", "")).await, Ok(Ok(404)))
 }
 
@@ -56,11 +56,11 @@ pub(crate) async fn submit(address: &str, spec: &Spec, deadline: Duration) -> an
 }
 
 /// Sends one request, and returns the status of the response.
-async fn request(address: &str, start: &str, body: &str) -> anyhow::Result<u16> {
+async fn request(address: &str, method_and_path: &str, body: &str) -> anyhow::Result<u16> {
     let mut stream = TcpStream::connect(address).await?;
     let length = body.len();
     let request = format!(
-        "{start} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
+        "{method_and_path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
          Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
     );
     stream.write_all(request.as_bytes()).await?;

@@ -19,7 +19,7 @@ use crate::access::TokenSource;
 use crate::queue::Heartbeat;
 use crate::task::{AttemptId, Report, Spec};
 
-/// Messages that wait to be sent.
+/// The maximum number of messages that wait to be sent.
 const OUTGOING_LIMIT: usize = 4;
 /// The gRPC servers of Go close a connection that pings more than once in five minutes.
 const LEGACY_PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
@@ -114,7 +114,7 @@ fn legacy_commands(channel: Channel, request: Request<compat::Request>) -> Messa
         };
         tokio::select! {
             () = sender.closed() => (),
-            ended = forward => if let Err(status) = ended {
+            result = forward => if let Err(status) = result {
                 let _ = sender.send(Err(anyhow::anyhow!("{}", reason(&status)))).await;
             },
         }

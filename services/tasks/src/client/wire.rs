@@ -267,7 +267,7 @@ pub(crate) fn write_report(report: Report) -> pb::Report {
 
 pub(crate) fn read_report(report: pb::Report) -> Parsed<Report> {
     let pb::Report { attempt_id, sequence, data, error, result } = report;
-    let attempt_id = read_attempt_id(required("run", attempt_id)?);
+    let attempt_id = read_attempt_id(required("attempt_id", attempt_id)?);
     let kind = match result {
         None => ReportKind::Output(sequence, Chunk { data: data.into(), is_error: error }),
         Some(result) => ReportKind::Finished(result),

@@ -1,4 +1,5 @@
-//! `ensemble tasks run`: a command on a worker that behaves like one in this terminal.
+//! `ensemble tasks run`: runs a command on a worker, with the output, exit code and Ctrl-C of a
+//! local one.
 
 use std::time::Duration;
 
@@ -30,14 +31,14 @@ pub(super) async fn submit(
     };
     let probe = async {
         tokio::time::sleep(PROBE_DELAY).await;
-        compat::is_at(&master.address, deadline).await
+        compat::is_legacy_master(&master.address, deadline).await
     };
     let address = tokio::select! {
         true = probe => master.address.clone(),
         submitted = client.submit(spec.clone()) => {
             let address = compat::rest_address(&master.address);
             let is_unimplemented = submitted.as_ref().is_err_and(compat::is_unimplemented);
-            if !is_unimplemented || !compat::is_at(&address, deadline).await {
+            if !is_unimplemented || !compat::is_legacy_master(&address, deadline).await {
                 return Ok(Some(submitted?));
             }
             address
@@ -90,15 +91,15 @@ pub(super) async fn print(
     while let Some(event) = next.with_context(reading)? {
         match event {
             Event::Output(chunk) => {
-                let place =
+                let stream =
                     if chunk.is_error { OutputStream::Stderr } else { OutputStream::Stdout };
-                session.write(chunk.data, place).await;
+                session.write(chunk.data, stream).await;
             }
             Event::Task(task) => {
                 let has_started = last.as_ref().map_or(0, |last| last.attempt) < task.attempt;
                 if has_started && task.spec.target == Target::All {
                     let mut subtasks = client.show(id).await.with_context(reading)?.subtasks;
-                    // The others belong to earlier attempts.
+                    // Older subtasks belong to earlier attempts.
                     subtasks.retain(|subtask| Some(subtask.created_at) >= task.started_at);
                     for subtask in subtasks {
                         Box::pin(print(client, subtask.id, attempt, follow, session)).await?;

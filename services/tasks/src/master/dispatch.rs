@@ -10,8 +10,8 @@ use super::{Outbox, WorkerMessage};
 use crate::queue::{Effect, Heartbeat, PREFETCH_TIMEOUT, Result, SHORT_TASK_MS, Transaction};
 use crate::task::{AttemptId, Labels, Spec, WORKER_LABEL, matches};
 
-/// The maximum number of tasks in one message. It fits into the worker's limit even if all have the
-/// maximum size.
+/// The maximum number of tasks in one message. The message then fits into the worker's limit even
+/// if all have the maximum size.
 const MAX_ASSIGNMENTS_PER_MESSAGE: usize = 32;
 /// A worker whose tasks are short gets this many for each slot.
 const PREFETCH_PER_SLOT: usize = 8;
@@ -158,8 +158,8 @@ impl Sessions {
         self.connected.values().map(view).collect()
     }
 
-    /// Whether a worker gets tasks with this target. Our workers report the outcome, so a legacy
-    /// worker gets tasks for any worker only while none of ours takes them.
+    /// Whether a worker gets tasks with this target. Only native workers report outcomes, so a
+    /// legacy worker gets untargeted tasks only while no native one takes them.
     fn accepts(&self, session: &Session, target: &str) -> bool {
         let takes_tasks = |it: &Session| !it.is_legacy && !it.is_draining && it.slots > 0;
         match (session.is_legacy, target) {
@@ -190,15 +190,17 @@ impl Sessions {
         let mut assignments = Vec::new();
         for prefetch in [false, true] {
             for (target, ready) in &mut targets {
-                for (name, share) in self.divide(target, *ready, prefetch) {
-                    let session = self.connected.get_mut(&name).expect("it has a share");
+                for (session_id, share) in self.divide(target, *ready, prefetch) {
+                    let session = self.connected.get_mut(&session_id).expect("it has a share");
                     let leased = match session.is_legacy && target.is_empty() {
-                        true => txn.lease_to_legacy(&name, &session.worker, share).await?,
-                        false => txn.lease(target, &name, &session.worker, share, prefetch).await?,
+                        true => txn.lease_to_legacy(&session_id, &session.worker, share).await?,
+                        false => {
+                            txn.lease(target, &session_id, &session.worker, share, prefetch).await?
+                        }
                     };
                     session.running += leased.len();
                     *ready -= leased.len();
-                    assignments.push((name, leased));
+                    assignments.push((session_id, leased));
                 }
             }
         }
@@ -208,12 +210,13 @@ impl Sessions {
     /// Divides ready tasks with this target: each goes to the worker with the most free slots.
     fn divide(&self, target: &str, ready: usize, prefetch: bool) -> BTreeMap<Arc<str>, usize> {
         let matching = self.connected.iter().filter(|(_, it)| self.accepts(it, target));
-        let mut free: Vec<_> = matching.map(|(name, it)| (it.free(prefetch), name)).collect();
+        let mut free: Vec<_> =
+            matching.map(|(session_id, it)| (it.free(prefetch), session_id)).collect();
         let mut shares = BTreeMap::new();
         for _ in 0..ready {
-            let Some((free @ 1.., name)) = free.iter_mut().max() else { break };
+            let Some((free @ 1.., session_id)) = free.iter_mut().max() else { break };
             *free -= 1;
-            *shares.entry((*name).clone()).or_default() += 1;
+            *shares.entry((*session_id).clone()).or_default() += 1;
         }
         shares
     }

@@ -68,11 +68,11 @@ impl Master {
     pub(crate) fn subscribe(&self, task: i64) -> Subscription {
         let mut feeds = self.0.subscribers.0.lock().expect("no holder panics");
         feeds.retain(|_, feed| feed.changes.receiver_count() > 0);
-        let new = || Feed {
+        let new_feed = || Feed {
             changes: watch::Sender::default(),
             output: broadcast::Sender::new(CHUNK_BUFFER),
         };
-        let feed = feeds.entry(task).or_insert_with(new);
+        let feed = feeds.entry(task).or_insert_with(new_feed);
         (feed.changes.subscribe(), feed.output.subscribe())
     }
 

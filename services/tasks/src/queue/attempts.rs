@@ -79,7 +79,7 @@ impl Transaction<'_> {
         }
         // The new session is added first, so that subtasks for this worker keep waiting.
         for session in &heartbeat.ended_sessions {
-            self.lose(session, "its worker stopped").await?;
+            self.end_session(session, "its worker stopped").await?;
         }
         if has_ended || known.is_none() {
             return Ok(None);
@@ -116,12 +116,12 @@ impl Transaction<'_> {
         let lock = sql!(lock, session, heartbeats).execute(&mut *self.connection).await?;
         match lock.rows_affected() {
             0 => Ok(()),
-            _ => self.lose(session, "its worker was lost").await,
+            _ => self.end_session(session, "its worker was lost").await,
         }
     }
 
     /// Ends a session, and requeues its tasks.
-    pub(crate) async fn lose(&mut self, session: &str, reason: &str) -> Result<()> {
+    pub(crate) async fn end_session(&mut self, session: &str, reason: &str) -> Result<()> {
         let worker = sql!("DELETE FROM workers WHERE session = $1 RETURNING name", session);
         let worker = worker.fetch_optional(&mut *self.connection).await?;
         self.effects.push(Effect::SessionEnded(session.to_owned()));
@@ -194,13 +194,13 @@ impl Transaction<'_> {
                        RETURNING id, is_awaited, parent, started_at";
         let attempt_ids = serde_json::to_string(attempt_ids).expect("numbers serialize");
         let succeed = sql!(succeed, session, self.now, attempt_ids);
-        let mut ended = Vec::new();
+        let mut finished = Vec::new();
         for row in succeed.fetch_all(&mut *self.connection).await? {
             let is_short = self.now - row.get::<i64, _>(3) < SHORT_TASK_MS;
             self.effects.push(Effect::SlotFreed { session: session.to_owned(), is_short });
-            ended.push(FinishedTask::new(&row, 3));
+            finished.push(FinishedTask::new(&row, 3));
         }
-        self.propagate(ended).await
+        self.propagate(finished).await
     }
 
     /// Records a failed or cancelled attempt. Requeues the task if it has attempts left.
@@ -233,9 +233,9 @@ impl Transaction<'_> {
         self.archive_attempt(attempt_id.task, None).await?;
         let factor = 1_u64 << (failures - 1).min(30);
         let backoff = spec.backoff_ms.saturating_mul(factor).min(MAX_BACKOFF_MS) as i64;
-        let again = "UPDATE tasks SET state = 0, run_at = $2, session = '', finished_at = 0
+        let requeue = "UPDATE tasks SET state = 0, run_at = $2, session = '', finished_at = 0
                      WHERE id = $1";
-        sql!(again, attempt_id.task, self.now + backoff).execute(&mut *self.connection).await?;
+        sql!(requeue, attempt_id.task, self.now + backoff).execute(&mut *self.connection).await?;
         self.effects.push(Effect::TaskChanged(attempt_id.task));
         self.start_due().await
     }
@@ -252,8 +252,8 @@ impl Transaction<'_> {
         let (losses, is_cancelled): (i64, i64) = (row.get(3), row.get(4));
         if is_cancelled == 0 && losses < MAX_LOST_WORKERS {
             self.archive_attempt(attempt_id.task, Some(reason)).await?;
-            let again = sql!("UPDATE tasks SET state = 1 WHERE id = $1", attempt_id.task);
-            again.execute(&mut *self.connection).await?;
+            let requeue = sql!("UPDATE tasks SET state = 1 WHERE id = $1", attempt_id.task);
+            requeue.execute(&mut *self.connection).await?;
             self.effects.extend([Effect::TaskChanged(attempt_id.task), Effect::Ready]);
             return Ok(());
         }

@@ -17,7 +17,7 @@ pub(super) struct Selection {
     conditions: Vec<String>,
     values: AnyArguments,
     /// Few tasks are selected, so that sorting them is faster than a table scan.
-    is_narrow: bool,
+    is_selective: bool,
 }
 
 impl Selection {
@@ -29,33 +29,33 @@ impl Selection {
             return Err(field_error("ids", reason).into());
         }
         if !filter.ids.is_empty() {
-            let ids = filter.ids.iter().map(|id| selection.value(*id));
+            let ids = filter.ids.iter().map(|id| selection.bind(*id));
             let ids = ids.collect::<Vec<_>>().join(", ");
             selection.conditions.push(format!("id IN ({ids})"));
         }
-        selection.is_narrow = !filter.labels.is_empty()
+        selection.is_selective = !filter.labels.is_empty()
             || !filter.schedule.is_empty()
             || filter.state == Some(State::Running);
         if let Some(state) = filter.state {
             let is_queued = state == State::Queued;
-            let numbers = if is_queued { "< 2".into() } else { format!("= {}", state as i64) };
-            selection.conditions.push(format!("state {numbers}"));
+            let comparison = if is_queued { "< 2".into() } else { format!("= {}", state as i64) };
+            selection.conditions.push(format!("state {comparison}"));
         }
         for (name, value) in &filter.labels {
-            let label = selection.value(format!("{name}={value}"));
+            let label = selection.bind(format!("{name}={value}"));
             let condition = format!("id IN (SELECT task FROM labels WHERE label = {label})");
             selection.conditions.push(condition);
         }
         for (column, value) in [("worker", &filter.worker), ("schedule", &filter.schedule)] {
             if !value.is_empty() {
-                let value = selection.value(value.clone());
+                let value = selection.bind(value.clone());
                 selection.conditions.push(format!("{column} = {value} AND {column} <> ''"));
             }
         }
         if !filter.command.is_empty() {
             // A task has `cmd` or `argv`. `replace` respects case in both databases, unlike `LIKE`.
             let command = r#"coalesce(value ->> 'cmd', replace(value ->> 'argv', '","', ' '))"#;
-            let text = selection.value(filter.command.clone());
+            let text = selection.bind(filter.command.clone());
             // PostgreSQL rejects JSON with a zero byte, which `input` may contain.
             let spec = r"replace(spec, '\u0000', '\u0001')";
             selection.conditions.push(format!(
@@ -75,13 +75,13 @@ impl Selection {
     /// Only tasks with a smaller id.
     pub(super) fn before(mut self, id: i64) -> Self {
         if id > 0 {
-            let id = self.value(id);
+            let id = self.bind(id);
             self.conditions.push(format!("id < {id}"));
         }
         self
     }
 
-    fn value<'v>(&mut self, value: impl Encode<'v, Any> + Type<Any>) -> String {
+    fn bind<'v>(&mut self, value: impl Encode<'v, Any> + Type<Any>) -> String {
         self.values.add(value).expect("numbers and texts can be sent");
         format!("${}", self.values.len())
     }
@@ -103,13 +103,13 @@ impl Selection {
         limit: usize,
     ) -> Result<Vec<AnyRow>> {
         // An expression instead of the column prevents a table scan.
-        let order = if self.is_narrow { "ORDER BY +id DESC" } else { "ORDER BY id DESC" };
+        let order = if self.is_selective { "ORDER BY +id DESC" } else { "ORDER BY id DESC" };
         Ok(self.query(columns, order, limit).fetch_all(connection).await?)
     }
 
     /// The first ids of selected tasks above `after`.
     pub(super) async fn ids(mut self, txn: &mut Transaction<'_>, after: i64) -> Result<Vec<i64>> {
-        let (id, after) = (if self.is_narrow { "+id" } else { "id" }, self.value(after));
+        let (id, after) = (if self.is_selective { "+id" } else { "id" }, self.bind(after));
         self.conditions.push(format!("{id} > {after}"));
         let query = self.query("id", &format!("ORDER BY {id}"), BULK_LIMIT);
         Ok(query.fetch_all(&mut *txn.connection).await?.iter().map(|row| row.get(0)).collect())

@@ -44,8 +44,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Creates the tasks of all schedules that are due. A schedule that missed several times,
-    /// because no master ran, creates one task.
+    /// Creates the tasks of all schedules that are due. A schedule that was due several times while
+    /// no master ran creates only one task.
     pub(crate) async fn run_schedules(&mut self) -> Result<()> {
         let due = "SELECT definition, next_at, last FROM schedules WHERE next_at <= $1";
         for row in sql!(due, self.now).fetch_all(&mut *self.connection).await? {
@@ -55,8 +55,8 @@ impl Transaction<'_> {
             let advance = "UPDATE schedules SET next_at = $3 WHERE name = $1 AND next_at = $2";
             let advance = sql!(advance, &*schedule.name, row.get::<i64, _>(1), next);
             // Another master may have been faster.
-            let is_ours = advance.execute(&mut *self.connection).await?.rows_affected() == 1;
-            if is_ours && !schedule.paused {
+            let is_claimed = advance.execute(&mut *self.connection).await?.rows_affected() == 1;
+            if is_claimed && !schedule.paused {
                 self.run_schedule(&schedule).await?;
             }
         }
@@ -65,18 +65,18 @@ impl Transaction<'_> {
 
     async fn run_schedule(&mut self, schedule: &Schedule) -> Result<()> {
         let last = schedule.last.unwrap_or_default();
-        let running = self.lock_if_unfinished(last).await?;
-        if running && schedule.overlap == Overlap::Skip {
+        let is_unfinished = self.lock_if_unfinished(last).await?;
+        if is_unfinished && schedule.overlap == Overlap::Skip {
             return Ok(());
         }
-        let awaited = if running { vec![last] } else { Vec::new() };
+        let awaited = if is_unfinished { vec![last] } else { Vec::new() };
         let task = NewTask::from_validated(schedule.spec.clone(), 0, &schedule.name);
         let id = self.add(&task, &awaited, true).await?;
-        if running && schedule.overlap == Overlap::Replace {
+        if is_unfinished && schedule.overlap == Overlap::Replace {
             self.cancel_one(last).await?;
         }
-        let note = sql!("UPDATE schedules SET last = $2 WHERE name = $1", &*schedule.name, id);
-        note.execute(&mut *self.connection).await?;
+        let update = sql!("UPDATE schedules SET last = $2 WHERE name = $1", &*schedule.name, id);
+        update.execute(&mut *self.connection).await?;
         Ok(())
     }
 
@@ -130,14 +130,15 @@ impl Transaction<'_> {
         let drain = "UPDATE workers SET is_draining = $2 WHERE name = $1";
         let drain = sql!(drain, worker, i64::from(is_draining));
         let sessions = drain.execute(&mut *self.connection).await?.rows_affected();
-        let keep = match is_draining {
+        let persist = match is_draining {
             true => {
                 "INSERT INTO drains SELECT name FROM workers WHERE name = $1
                  ON CONFLICT DO NOTHING"
             }
             false => "DELETE FROM drains WHERE worker = $1",
         };
-        match sessions + sql!(keep, worker).execute(&mut *self.connection).await?.rows_affected() {
+        match sessions + sql!(persist, worker).execute(&mut *self.connection).await?.rows_affected()
+        {
             0 => Err(Error::NotFound(format!("there is no worker {worker}"))),
             _ => {
                 self.effects.extend([Effect::Drain(worker.to_owned(), is_draining), Effect::Ready]);

@@ -79,9 +79,9 @@ impl Transaction<'_> {
     /// Adds a task with its labels and dependencies, or finds the one with the same key.
     pub(crate) async fn submit(&mut self, task: &NewTask) -> Result<i64> {
         if !task.spec.key.is_empty() {
-            let same =
+            let existing =
                 sql!("SELECT id, spec FROM tasks WHERE key = $1 AND key <> ''", &*task.spec.key);
-            if let Some(row) = same.fetch_optional(&mut *self.connection).await? {
+            if let Some(row) = existing.fetch_optional(&mut *self.connection).await? {
                 let (id, spec): (i64, String) = (row.get(0), row.get(1));
                 // A relative start such as "in an hour" differs in each submission.
                 let first = Spec { start_at: task.spec.start_at, ..parse_spec(&spec)? };
@@ -150,16 +150,16 @@ impl Transaction<'_> {
 
     /// Cancels the subtasks that wait for a worker that is gone.
     pub(super) async fn cancel_orphaned_subtasks(&mut self, worker: &str) -> Result<()> {
-        let left = sql!("SELECT 1 FROM workers WHERE name = $1", worker);
-        if left.fetch_optional(&mut *self.connection).await?.is_some() {
+        let sessions = sql!("SELECT 1 FROM workers WHERE name = $1", worker);
+        if sessions.fetch_optional(&mut *self.connection).await?.is_some() {
             return Ok(());
         }
         let target = label_text(&Labels::from([(WORKER_LABEL.into(), worker.to_owned())]));
         let subtasks = "SELECT id FROM tasks WHERE state < 2 AND target = $1 AND parent <> 0";
-        let mut ended = Vec::new();
+        let mut finished = Vec::new();
         for subtask in sql!(subtasks, target).fetch_all(&mut *self.connection).await? {
-            ended.extend(self.cancel_queued(subtask.get(0), "the worker is gone").await?);
+            finished.extend(self.cancel_queued(subtask.get(0), "the worker is gone").await?);
         }
-        self.propagate(ended).await
+        self.propagate(finished).await
     }
 }

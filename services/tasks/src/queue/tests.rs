@@ -39,7 +39,7 @@ async fn postgres_schema() -> Option<(Arc<Postgres>, String)> {
 }
 
 /// Runs a test with the location of an empty database of each kind.
-async fn at_each_location(test: impl AsyncFn(&str)) {
+async fn with_each_empty_database(test: impl AsyncFn(&str)) {
     let (directory, postgres) = (tempfile::tempdir().unwrap(), postgres_schema().await);
     test(directory.path().join("tasks.db").to_str().unwrap()).await;
     if let Some((_, url)) = &postgres {
@@ -48,7 +48,7 @@ async fn at_each_location(test: impl AsyncFn(&str)) {
 }
 
 async fn on_each_database(test: impl AsyncFn(Queue)) {
-    at_each_location(async |location| test(Queue::open(location).await).await).await;
+    with_each_empty_database(async |location| test(Queue::open(location).await).await).await;
 }
 
 impl Queue {
@@ -59,12 +59,17 @@ impl Queue {
         Self { reader, connection, is_shared, now: now_ms() }
     }
 
-    async fn page(&mut self, action: Action, filter: &Filter, after: i64) -> (u64, Option<i64>) {
+    async fn change_page(
+        &mut self,
+        action: Action,
+        filter: &Filter,
+        after: i64,
+    ) -> (u64, Option<i64>) {
         self.change(async |txn| txn.change_page(action, filter, after).await).await.unwrap()
     }
 
     async fn retry(&mut self, ids: &[i64]) -> u64 {
-        self.page(Action::Retry, &Filter { ids: ids.into(), ..Filter::default() }, 0).await.0
+        self.change_page(Action::Retry, &Filter { ids: ids.into(), ..Filter::default() }, 0).await.0
     }
 
     async fn change<T>(
@@ -195,7 +200,7 @@ async fn task_waits_for_others_and_is_cancelled_when_one_fails() {
         assert_eq!(queue.state(after_last).await, State::Cancelled);
         // After a retry of all, they wait again.
         let filter = Filter { command: "\"".into(), ..Filter::default() };
-        assert_eq!(queue.page(Action::Retry, &filter, 0).await.0, 0);
+        assert_eq!(queue.change_page(Action::Retry, &filter, 0).await.0, 0);
         assert_eq!(queue.retry(&[second, last, after_last]).await, 3);
         for id in [second, last, after_last] {
             assert_eq!(queue.work("a").await, [id]);
@@ -229,7 +234,7 @@ async fn task_for_every_worker_finishes_after_its_last_subtask() {
             queue.finish_attempt(worker, subtask, 0).await;
         }
         assert_eq!(queue.state(id).await, State::Running);
-        queue.change(async |txn| txn.lose("c", "lost").await).await.unwrap();
+        queue.change(async |txn| txn.end_session("c", "lost").await).await.unwrap();
         let Details { task, subtasks, .. } = queue.details(id).await;
         assert_eq!((task.state, &*task.reason), (State::Failed, "it did not succeed on 1 worker"));
         let reasons: Vec<_> = subtasks.iter().map(|subtask| &*subtask.reason).collect();
@@ -259,7 +264,7 @@ async fn same_key_returns_the_first_task_and_rejects_another_command() {
 }
 
 #[tokio::test]
-async fn lost_worker_reports_nothing_and_its_task_is_queued_again() {
+async fn reports_of_a_lost_worker_are_ignored_and_its_task_is_requeued() {
     on_each_database(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x"}"#).await.unwrap();
         for attempt in 1..20 {
@@ -275,7 +280,7 @@ async fn lost_worker_reports_nothing_and_its_task_is_queued_again() {
             // A heartbeat has arrived since the master counted them.
             queue.change(async |txn| txn.expire("a", 0).await).await.unwrap();
             assert!(queue.renew("a", 3, [attempt_id]).await.is_some());
-            queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
+            queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
             assert!(queue.renew("a", 3, [attempt_id]).await.is_none());
             let chunk = Chunk { data: b"late".into(), is_error: false };
             let write = async |txn: &mut Transaction<'_>| {
@@ -287,11 +292,11 @@ async fn lost_worker_reports_nothing_and_its_task_is_queued_again() {
             assert_eq!(queue.reader.output(id, attempt, 0).await.unwrap(), []);
         }
         queue.work("a").await;
-        queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
+        queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
         assert_eq!(queue.state(id).await, State::Failed, "it may be what kills the workers");
         queue.retry(&[id]).await;
         queue.work("a").await;
-        queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
+        queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
         assert_eq!(queue.state(id).await, State::Queued, "a retry counts from zero");
     })
     .await;
@@ -345,12 +350,12 @@ async fn overlapping_runs_of_a_schedule_are_skipped_queued_or_replaced() {
             let waiting = queue.reader.list(&filter, 0, 0).await.unwrap().len();
             assert_eq!(waiting, usize::from(overlap != Overlap::Skip), "{overlap:?}");
             if overlap == Overlap::Queue {
-                queue.page(Action::Cancel, &filter, 0).await;
+                queue.change_page(Action::Cancel, &filter, 0).await;
             }
             queue.advance(60_000).await;
             assert_eq!(queue.work("a").await, NONE, "the first one has not ended");
-            let is_cancelled = queue.renew("a", 2, []).await.unwrap().cancelled.len();
-            assert_eq!(is_cancelled, usize::from(overlap == Overlap::Replace), "{overlap:?}");
+            let cancelled = queue.renew("a", 2, []).await.unwrap().cancelled.len();
+            assert_eq!(cancelled, usize::from(overlap == Overlap::Replace), "{overlap:?}");
             queue.finish_attempt("a", first[0], 1).await;
             for id in queue.work("a").await {
                 queue.finish_attempt("a", id, 0).await;
@@ -394,7 +399,7 @@ async fn filters_select_by_all_properties() {
             assert_eq!(count(&queue, json).await, expected, "{json}");
         }
         let filter = serde_json::from_str(r#"{"labels":{"team":"web"}}"#).unwrap();
-        assert_eq!(queue.page(Action::Cancel, &filter, 0).await.0, 2);
+        assert_eq!(queue.change_page(Action::Cancel, &filter, 0).await.0, 2);
         assert_eq!(queue.work("a").await, [3, 4]);
         assert_eq!(count(&queue, r#"{"worker":"a","state":"running"}"#).await, 2);
         assert_eq!(queue.change(async |txn| txn.delete_old(txn.now + 1).await).await.unwrap(), 2);
@@ -442,7 +447,7 @@ async fn retry_of_many_tasks_visits_each_once() {
         let filter = Filter { command: "x".into(), ..Filter::default() };
         for (after, expected) in [(0, (499, Some(501))), (501, (1, None))] {
             sql!("UPDATE tasks SET state = 4").execute(&mut queue.connection).await.unwrap();
-            assert_eq!(queue.page(Action::Retry, &filter, after).await, expected);
+            assert_eq!(queue.change_page(Action::Retry, &filter, after).await, expected);
         }
     })
     .await;
@@ -454,7 +459,7 @@ async fn drain_outlasts_the_worker_until_it_is_resumed() {
         queue.renew("a", 1, []).await;
         for is_draining in [true, false] {
             queue.change(async |txn| txn.drain("a", is_draining).await).await.unwrap();
-            queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
+            queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
             queue.renew("a", 1, []).await;
             assert_eq!(queue.reader.workers().await.unwrap()[0].draining, is_draining);
         }
@@ -464,7 +469,7 @@ async fn drain_outlasts_the_worker_until_it_is_resumed() {
 
 #[tokio::test]
 async fn upgrade_from_the_first_version_keeps_the_data() {
-    at_each_location(async |location| {
+    with_each_empty_database(async |location| {
         let old = Database::open_version(location, 1).await.unwrap();
         let fill = r#"INSERT INTO workers VALUES ('a', 'a', '{}', 1, 1, 1);
             INSERT INTO tasks (state, target, priority, run_at, pending, parent, schedule, key,
@@ -473,7 +478,7 @@ async fn upgrade_from_the_first_version_keeps_the_data() {
         sqlx::raw_sql(fill).execute(&mut old.connect().await.unwrap()).await.unwrap();
         drop(old);
         let mut queue = Queue::open(location).await;
-        queue.change(async |txn| txn.lose("a", "lost").await).await.unwrap();
+        queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
         assert_eq!(queue.work("b").await, [1]);
         queue.renew("a", 1, []).await;
         assert!(queue.reader.workers().await.unwrap()[0].draining);

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::sse::{Event as SentEvent, KeepAlive, Sse};
+use axum::response::sse::{Event as SseEvent, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use tokio_stream::StreamExt as _;
 use utoipa::{IntoParams, ToSchema};
 
 use super::problem::Problem;
-use super::{Api, axum_json};
+use super::{Api, json_response};
 use crate::queue::{Action, Error};
 use crate::schedule::Schedule;
 use crate::task::{Details, Event, Filter, Labels, Spec, State as TaskState, Task, Worker};
@@ -72,8 +72,8 @@ pub(crate) struct Follow {
 
 /// Parses a JSON body. The content type is required because the forms of web sites cannot send it.
 fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<T, Problem> {
-    let kind = headers.get(header::CONTENT_TYPE).map(|kind| kind.as_bytes());
-    if !kind.is_some_and(|kind| kind.starts_with(b"application/json")) {
+    let content_type = headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes());
+    if !content_type.is_some_and(|it| it.starts_with(b"application/json")) {
         let reason = "the body must be JSON: send the header `Content-Type: application/json`";
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
     }
@@ -81,7 +81,7 @@ fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<T, Pro
         .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, format!("the body: {error}")))
 }
 
-fn id(text: &str) -> Result<i64, Problem> {
+fn parse_id(text: &str) -> Result<i64, Problem> {
     text.parse().map_err(|_| Error::NotFound(format!("{text}: not a task id")).into())
 }
 
@@ -101,7 +101,7 @@ pub(super) async fn submit(
         false => TaskState::Queued,
     };
     let location = [(header::LOCATION, format!("/tasks/{id}"))];
-    let accepted = axum_json(&Accepted { status: "ok", id, state });
+    let accepted = json_response(&Accepted { status: "ok", id, state });
     Ok((StatusCode::ACCEPTED, location, accepted).into_response())
 }
 
@@ -118,14 +118,14 @@ pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> Ha
     let labels = labels.collect::<Result<Labels, Error>>()?;
     let Page { state, worker, schedule, command, before, limit, .. } = page;
     let filter = Filter { ids: Vec::new(), state, labels, worker, schedule, command };
-    Ok(axum_json(&api.master.reader().list(&filter, before, limit).await?))
+    Ok(json_response(&api.master.reader().list(&filter, before, limit).await?))
 }
 
 /// Show a task
 #[utoipa::path(get, path = "/tasks/{id}", params(("id" = i64, Path)),
     responses((status = 200, body = Details), (status = "4XX", body = Problem)))]
 pub(super) async fn show(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
-    Ok(axum_json(&api.master.reader().details(id(&task)?).await?))
+    Ok(json_response(&api.master.reader().details(parse_id(&task)?).await?))
 }
 
 /// The output of a task
@@ -142,13 +142,13 @@ pub(super) async fn output(
     Query(follow): Query<Follow>,
     headers: HeaderMap,
 ) -> HandlerResult {
-    let (id, attempt) = (id(&task)?, follow.attempt);
+    let (id, attempt) = (parse_id(&task)?, follow.attempt);
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_live = accepted.is_some_and(|accept| accept.contains("text/event-stream"));
     let events = api.master.events(id, attempt, !is_live, api.shutdown.clone()).await?;
     if is_live {
         let mut tails = [Vec::new(), Vec::new()];
-        let events = events.map(move |event| Ok::<_, Infallible>(sent_event(event, &mut tails)));
+        let events = events.map(move |event| Ok::<_, Infallible>(sse_event(event, &mut tails)));
         return Ok(Sse::new(events).keep_alive(KeepAlive::default()).into_response());
     }
     let chunks = events.filter_map(|event| match event {
@@ -156,8 +156,8 @@ pub(super) async fn output(
         Ok(Event::Task(_)) => None,
         Err(error) => Some(Err(std::io::Error::other(error.to_string()))),
     });
-    let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
-    Ok((kind, Body::from_stream(chunks)).into_response())
+    let content_type = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
+    Ok((content_type, Body::from_stream(chunks)).into_response())
 }
 
 fn to_json(value: &impl Serialize) -> String {
@@ -174,18 +174,18 @@ fn decode(tail: &mut Vec<u8>, chunk: &[u8]) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn sent_event(event: Result<Event, Error>, tails: &mut [Vec<u8>; 2]) -> SentEvent {
+fn sse_event(event: Result<Event, Error>, tails: &mut [Vec<u8>; 2]) -> SseEvent {
     match event {
         Ok(Event::Output(chunk)) => {
             let name = if chunk.is_error { "error" } else { "output" };
             let text = decode(&mut tails[usize::from(chunk.is_error)], &chunk.data);
-            SentEvent::default().event(name).data(to_json(&text))
+            SseEvent::default().event(name).data(to_json(&text))
         }
         Ok(Event::Task(task)) => {
             tails.fill(Vec::new());
-            SentEvent::default().event("task").data(to_json(&*task))
+            SseEvent::default().event("task").data(to_json(&*task))
         }
-        Err(error) => SentEvent::default().event("problem").data(to_json(&error.to_string())),
+        Err(error) => SseEvent::default().event("problem").data(to_json(&error.to_string())),
     }
 }
 
@@ -193,20 +193,20 @@ fn sent_event(event: Result<Event, Error>, tails: &mut [Vec<u8>; 2]) -> SentEven
 #[utoipa::path(post, path = "/tasks/{id}/cancel", params(("id" = i64, Path)),
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
 pub(super) async fn cancel_one(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
-    let ids = vec![id(&task)?];
+    let ids = vec![parse_id(&task)?];
     let filter = Filter { ids, ..Filter::default() };
     let count = api.master.change_all(filter, Action::Cancel).await?;
-    Ok(axum_json(&Changed { count }))
+    Ok(json_response(&Changed { count }))
 }
 
 /// Retry a finished task
 #[utoipa::path(post, path = "/tasks/{id}/retry", params(("id" = i64, Path)),
     responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
 pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
-    let ids = vec![id(&task)?];
+    let ids = vec![parse_id(&task)?];
     let filter = Filter { ids, ..Filter::default() };
     let count = api.master.change_all(filter, Action::Retry).await?;
-    Ok(axum_json(&Changed { count }))
+    Ok(json_response(&Changed { count }))
 }
 
 /// Cancel all tasks that match a filter
@@ -219,7 +219,7 @@ pub(super) async fn cancel(
 ) -> HandlerResult {
     let filter = parse(&headers, &body)?;
     let count = api.master.change_all(filter, Action::Cancel).await?;
-    Ok(axum_json(&Changed { count }))
+    Ok(json_response(&Changed { count }))
 }
 
 /// Retry all tasks that match a filter and have not succeeded
@@ -232,13 +232,13 @@ pub(super) async fn retry(
 ) -> HandlerResult {
     let filter = parse(&headers, &body)?;
     let count = api.master.change_all(filter, Action::Retry).await?;
-    Ok(axum_json(&Changed { count }))
+    Ok(json_response(&Changed { count }))
 }
 
 /// List the workers
 #[utoipa::path(get, path = "/workers", responses((status = 200, body = Vec<Worker>)))]
 pub(super) async fn workers(State(api): State<Api>) -> HandlerResult {
-    Ok(axum_json(&api.master.reader().workers().await?))
+    Ok(json_response(&api.master.reader().workers().await?))
 }
 
 /// Stop assigning tasks to a worker
@@ -260,7 +260,7 @@ pub(super) async fn resume(State(api): State<Api>, Path(name): Path<String>) -> 
 /// List the schedules
 #[utoipa::path(get, path = "/schedules", responses((status = 200, body = Vec<Schedule>)))]
 pub(super) async fn schedules(State(api): State<Api>) -> HandlerResult {
-    Ok(axum_json(&api.master.reader().schedules().await?))
+    Ok(json_response(&api.master.reader().schedules().await?))
 }
 
 /// Add a schedule, or replace the one of this name
@@ -280,7 +280,7 @@ pub(super) async fn put_schedule(
     }
     let schedule = Schedule { name, ..schedule };
     let put = api.master.change(schedule, |txn, it| Box::pin(txn.put_schedule(it))).await?;
-    Ok(axum_json(&put))
+    Ok(json_response(&put))
 }
 
 /// Remove a schedule. Its tasks stay

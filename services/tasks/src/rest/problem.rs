@@ -34,8 +34,8 @@ impl Problem {
 
 /// Converts the plain text with which axum rejects a request, such as one that is too large.
 pub(super) async fn from_rejection(response: Response) -> Response {
-    let (status, kind) = (response.status(), response.headers().get(header::CONTENT_TYPE));
-    if !status.is_client_error() || kind.is_some_and(|kind| kind == CONTENT_TYPE) {
+    let (status, content_type) = (response.status(), response.headers().get(header::CONTENT_TYPE));
+    if !status.is_client_error() || content_type.is_some_and(|it| it == CONTENT_TYPE) {
         return response;
     }
     let detail = axum::body::to_bytes(response.into_body(), DETAIL_LIMIT).await.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! `core.NodeService` of the course document (`docs/origin.md`), for legacy workers. They take
-//! tasks that run on every worker, and untargeted tasks while none of ours is connected. They
-//! report nothing, so a task finishes without an exit code as soon as it is sent.
+//! tasks that run on every worker, and untargeted tasks while no native worker is connected. Legacy
+//! workers report nothing, so a task finishes without an exit code as soon as it is sent.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -86,9 +86,9 @@ impl Service {
                 }
             }
         };
-        let ended = (session.to_owned(), attempt_id, result);
+        let input = (session.to_owned(), attempt_id, result);
         self.master
-            .change(ended, |txn, (session, attempt_id, result)| {
+            .change(input, |txn, (session, attempt_id, result)| {
                 Box::pin(txn.finish_attempt(session, *attempt_id, result))
             })
             .await
@@ -108,19 +108,19 @@ impl NodeService for Service {
         let (service, mut shutdown) = (self.clone(), self.shutdown.clone());
         tokio::spawn(async move {
             let session = chassis::secret();
-            let worked = tokio::select! {
-                worked = service.act_as_worker(&session, &commands) => worked,
+            let result = tokio::select! {
+                result = service.act_as_worker(&session, &commands) => result,
                 () = shutdown.requested() => Ok(()),
             };
-            if let Err(error) = worked {
+            if let Err(error) = result {
                 // The worker may be gone.
                 let _ = commands.send(Err(error.into())).await;
             }
             // If this fails, the lease expires later.
-            let lose = service.master.change(session, |txn, session: &String| {
-                Box::pin(txn.lose(session, "the worker has disconnected"))
+            let ending = service.master.change(session, |txn, session: &String| {
+                Box::pin(txn.end_session(session, "the worker has disconnected"))
             });
-            let _ = lose.await;
+            let _ = ending.await;
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }

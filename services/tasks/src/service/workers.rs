@@ -45,7 +45,7 @@ struct Connection {
     service: Service,
     number: u64,
     outbox: Outbox,
-    /// The session, and the slots that it last had.
+    /// The worker's session, and the number of slots in its last heartbeat.
     session: Option<(String, u32)>,
 }
 
@@ -130,14 +130,14 @@ impl WorkerService for Service {
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         let (service, messages) = (self.clone(), request.into_inner());
         tokio::spawn(async move {
-            let closed = outbox.clone();
+            let sender = outbox.clone();
             let mut connection = Connection { service, number, outbox, session: None };
             let served = tokio::select! {
                 served = connection.serve(messages) => served,
-                () = closed.closed() => Ok(()),
+                () = sender.closed() => Ok(()),
             };
             if let Err(status) = served {
-                let _ = closed.send(WorkerMessage::Close(status)).await;
+                let _ = sender.send(WorkerMessage::Close(status)).await;
             }
             if let Some((session, _)) = connection.session {
                 connection.service.master.detach(session, number).await;

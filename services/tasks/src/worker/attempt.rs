@@ -107,7 +107,7 @@ impl Runner {
             let (program, allowed) = (&arguments[0], limits.programs.join(", "));
             return Err(format!("this worker does not run {program}, only {allowed}"));
         }
-        // Too many variables load other code to list them: PATH, LD_PRELOAD, BASH_ENV and so on.
+        // An allowlist, because too many variables can load other code: PATH, LD_PRELOAD, BASH_ENV.
         if !limits.programs.is_empty()
             && let Some(name) = spec.env.keys().find(|name| !name.starts_with("TASK_"))
         {
@@ -147,7 +147,7 @@ impl Runner {
             }
         }
         match self.shims.run(launch, lease_end, stop_mode.clone(), chunks).await {
-            Ok(ended) => attempt_result(ended, time_limit_ms, *stop_mode.borrow()),
+            Ok(exit) => attempt_result(exit, time_limit_ms, *stop_mode.borrow()),
             Err(error) => {
                 let stopped = stop_requests.wait_for(|mode| *mode != StopMode::KeepRunning);
                 let _ = tokio::time::timeout(SHIM_BACKOFF, stopped).await;
@@ -157,8 +157,8 @@ impl Runner {
     }
 }
 
-fn attempt_result(ended: CommandExit, time_limit_ms: u64, stop_mode: StopMode) -> AttemptResult {
-    let CommandExit { code, stopped, failure } = ended;
+fn attempt_result(exit: CommandExit, time_limit_ms: u64, stop_mode: StopMode) -> AttemptResult {
+    let CommandExit { code, stopped, failure } = exit;
     let result = AttemptResult { exit_code: Some(code), ..AttemptResult::default() };
     match stopped {
         Some(Cause::TimeLimit) => {

@@ -39,13 +39,13 @@ impl ShimPool {
     ) -> io::Result<CommandExit> {
         let idle = self.0.lock().expect("no holder panics").pop();
         let mut shim = idle.map_or_else(Shim::start, Ok)?;
-        let ended = run_under(&mut shim, launch, lease_end, stop_mode, chunks).await;
-        if ended.is_ok() && Shim::IS_REUSABLE {
+        let exit = run_under(&mut shim, launch, lease_end, stop_mode, chunks).await;
+        if exit.is_ok() && Shim::IS_REUSABLE {
             self.0.lock().expect("no holder panics").push(shim);
         } else {
             shim.kill().await;
         }
-        ended
+        exit
     }
 }
 
@@ -60,12 +60,12 @@ async fn run_under(
     shim.send(&ShimRequest::Run(launch)).await?;
     let mut chunk: Option<Output> = None;
     let mut next_read = Instant::now();
-    let ended = loop {
+    let exit = loop {
         let may_read = chunk.is_none() && next_read <= Instant::now();
         tokio::select! {
             event = shim.next(may_read) => match event? {
                 Event::Output(output) => chunk = Some(output),
-                Event::CommandExit(ended) => break ended,
+                Event::CommandExit(exit) => break exit,
             },
             Ok(()) = lease_end.changed() => {
                 let end = *lease_end.borrow_and_update();
@@ -95,5 +95,5 @@ async fn run_under(
     while let Some(chunk) = shim.remaining_output().await {
         let _ = chunks.send(chunk).await;
     }
-    Ok(ended)
+    Ok(exit)
 }

@@ -52,7 +52,7 @@ impl Worker {
             }
         };
         match tokio::join!(running, printing).0 {
-            Ok(ended) => info!(exit_code = ended.code, "a command has ended"),
+            Ok(exit) => info!(exit_code = exit.code, "a command has ended"),
             Err(error) => warn!(%error, "the shim of a command failed"),
         }
     }

@@ -3,7 +3,7 @@
 use chassis::telemetry::names::PRIVATE_TARGET;
 use tracing::info;
 
-/// The maximum number of bytes that are printed of an attempt whose output the master stores.
+/// The maximum number of bytes to print per attempt, if the master stores the output.
 const PRINT_LIMIT: usize = 8 << 10;
 
 /// Prints a chunk of output line by line. `task` is `None` for a legacy master, which has no ids.

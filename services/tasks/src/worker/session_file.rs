@@ -10,7 +10,7 @@ use std::time::Duration;
 use chassis::platform::{FileExt as _, OpenOptionsExt as _, is_own, no_follow, shim};
 use tokio::time::{Instant, sleep};
 
-/// After a worker was killed, its commands end within this time.
+/// After a worker was killed, its commands are dead within this time.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// An upper bound for the length of a session id.

@@ -85,7 +85,7 @@ async fn simulate(seed: u64, bug: Option<Bug>) -> Result<Run> {
     let path = directory.path().join("tasks.db").display().to_string();
     let database = Database::open(&path).await.expect("an empty database");
     let mut connection = database.connect().await?;
-    // Nothing must survive this process.
+    // The data need not survive this process.
     sqlx::raw_sql("PRAGMA synchronous = OFF").execute(&mut connection).await?;
     let (random, now) = (StdRng::seed_from_u64(seed), Duration::ZERO);
     let (run, commands, sessions) = (Run::default(), Vec::new(), [0; WORKERS]);
@@ -94,11 +94,11 @@ async fn simulate(seed: u64, bug: Option<Bug>) -> Result<Run> {
         cluster.now += STEP;
         cluster.step().await?;
     }
-    // Without faults, everything ends.
-    while cluster.take(0).await? > 0 || !cluster.commands.is_empty() {
+    // Finishes all remaining tasks without faults.
+    while cluster.start_tasks(0).await? > 0 || !cluster.commands.is_empty() {
         cluster.now += STEP;
         while !cluster.commands.is_empty() {
-            cluster.end_command().await?;
+            cluster.finish_command().await?;
         }
     }
     for task in Reader(database.reader.clone()).list(&Filter::default(), 0, PAGE).await? {
@@ -112,10 +112,10 @@ impl Cluster {
         let worker = self.random.random_range(0..WORKERS);
         match self.random.random_range(0..20) {
             0..5 => self.submit().await,
-            5..10 => self.take(worker).await.map(drop),
-            10..17 => self.end_command().await,
-            17 | 18 => self.lose(worker).await,
-            _ => self.restart().await,
+            5..10 => self.start_tasks(worker).await.map(drop),
+            10..17 => self.finish_command().await,
+            17 | 18 => self.crash_worker(worker).await,
+            _ => self.restart_master().await,
         }
     }
 
@@ -134,11 +134,11 @@ impl Cluster {
         Ok(changed)
     }
 
-    fn record(&mut self, operation: &'static str, input: Value, response: Value) {
+    fn record(&mut self, name: &'static str, input: Value, response: Value) {
         let (began_us, ended_us) = (self.now.as_micros() as u64, self.now.as_micros() as u64);
         let outcome = Outcome::Succeeded(response);
-        let call = Operation { client: 0, name: operation, input, began_us, ended_us, outcome };
-        self.run.history.operations.push(call);
+        let operation = Operation { client: 0, name, input, began_us, ended_us, outcome };
+        self.run.history.operations.push(operation);
     }
 
     fn log(&mut self, line: String) {
@@ -166,7 +166,7 @@ impl Cluster {
     }
 
     /// A worker starts tasks. Returns their number.
-    async fn take(&mut self, worker: usize) -> Result<usize> {
+    async fn start_tasks(&mut self, worker: usize) -> Result<usize> {
         let (name, session) =
             (format!("w{}", worker + 1), format!("{worker}.{}", self.sessions[worker]));
         let lease =
@@ -177,7 +177,7 @@ impl Cluster {
             self.log(format!("{name} starts task {task}"));
             let is_same = |command: &Command| command.attempt.task == attempt.task;
             if self.commands.iter().any(is_same) {
-                self.end(&session, *attempt, OVERLAP_EXIT_CODE).await?;
+                self.finish_attempt(&session, *attempt, OVERLAP_EXIT_CODE).await?;
             } else {
                 let (session, attempt) = (session.clone(), *attempt);
                 self.commands.push(Command { task, worker, session, attempt });
@@ -186,22 +186,27 @@ impl Cluster {
         Ok(leased.len())
     }
 
-    async fn end(&mut self, session: &str, attempt: AttemptId, exit_code: i32) -> Result<()> {
+    async fn finish_attempt(
+        &mut self,
+        session: &str,
+        attempt: AttemptId,
+        exit_code: i32,
+    ) -> Result<()> {
         let result = AttemptResult { exit_code: Some(exit_code), ..AttemptResult::default() };
         self.change(true, async |txn| txn.finish_attempt(session, attempt, &result).await).await
     }
 
-    async fn end_command(&mut self) -> Result<()> {
+    async fn finish_command(&mut self) -> Result<()> {
         if self.commands.is_empty() {
             return Ok(());
         }
-        let ended = self.random.random_range(0..self.commands.len());
-        let Command { session, attempt, .. } = self.commands.swap_remove(ended);
-        self.end(&session, attempt, 0).await
+        let index = self.random.random_range(0..self.commands.len());
+        let Command { session, attempt, .. } = self.commands.swap_remove(index);
+        self.finish_attempt(&session, attempt, 0).await
     }
 
     /// A worker crashes, and its lease expires.
-    async fn lose(&mut self, worker: usize) -> Result<()> {
+    async fn crash_worker(&mut self, worker: usize) -> Result<()> {
         self.log(format!("w{} crashes", worker + 1));
         if self.bug != Some(Bug::IgnoreLease) {
             self.commands.retain(|command| command.worker != worker);
@@ -212,10 +217,10 @@ impl Cluster {
     async fn end_session(&mut self, worker: usize) -> Result<()> {
         let session = format!("{worker}.{}", self.sessions[worker]);
         self.sessions[worker] += 1;
-        self.change(true, async |txn| txn.lose(&session, "its worker was lost").await).await
+        self.change(true, async |txn| txn.end_session(&session, "its worker was lost").await).await
     }
 
-    async fn restart(&mut self) -> Result<()> {
+    async fn restart_master(&mut self) -> Result<()> {
         if self.bug == Some(Bug::RequeueOnRestart) {
             let forgets = "the master restarts, and forgets the lease of task";
             let lines = self.commands.iter().map(|it| (self.now, format!("{forgets} {}", it.task)));

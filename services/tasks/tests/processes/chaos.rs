@@ -15,17 +15,17 @@ use tokio::task::JoinSet;
 use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE};
 use crate::postgres::Postgres;
 
-/// For how many seconds processes are killed. The variable of this name sets another length.
+/// For how many seconds processes are killed. The variable of this name overrides it.
 const TASKS_KILL_SECONDS: u64 = 4;
 /// Enough clients that tasks wait for slots, and workers prefetch some.
 const CLIENTS: u64 = 64;
 /// How many tasks are checked at once.
-const CHECKS: usize = 8;
+const CONCURRENT_CHECKS: usize = 8;
 
 #[expect(clippy::disallowed_methods, reason = "the length can be set")]
-fn length() -> Duration {
-    let length = env::var("TASKS_KILL_SECONDS");
-    Duration::from_secs(length.map_or(TASKS_KILL_SECONDS, |length| length.parse().unwrap()))
+fn duration() -> Duration {
+    let duration = env::var("TASKS_KILL_SECONDS");
+    Duration::from_secs(duration.map_or(TASKS_KILL_SECONDS, |duration| duration.parse().unwrap()))
 }
 
 async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Postgres>) {
@@ -33,7 +33,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
     let nodes = frontend(&cluster.addresses, DEADLINE);
     let load = Load::start(&WORKLOAD, nodes, 1, CLIENTS, Duration::from_millis(1));
     tokio::time::timeout(DEADLINE, load.progress(1)).await.unwrap();
-    let (end, victims) = (Instant::now() + length(), masters + workers + 1);
+    let (end, victims) = (Instant::now() + duration(), masters + workers + 1);
     for (kills, victim) in (0..victims).cycle().enumerate() {
         // Each process is killed twice, however busy the machine is.
         if end <= Instant::now() && kills >= 2 * victims {
@@ -60,7 +60,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
         }
     }
     let history = load.end(&WORKLOAD).await.unwrap();
-    assert_eq!(history.operations.iter().find(|call| call.response().is_none()), None);
+    assert_eq!(history.operations.iter().find(|operation| operation.response().is_none()), None);
     for result in (WORKLOAD.check)(&history) {
         assert_eq!(result.passed(), Some(true), "{result:?}");
     }
@@ -69,7 +69,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
     for (_, _, task) in history.succeeded("read") {
         let id = task["id"].as_i64().unwrap();
         let (client, shell) = (client.clone(), shell.clone());
-        if checks.len() == CHECKS {
+        if checks.len() == CONCURRENT_CHECKS {
             checks.join_next().await.unwrap().unwrap();
         }
         checks.spawn(async move {

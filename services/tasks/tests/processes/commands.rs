@@ -7,7 +7,7 @@ use tokio_stream::StreamExt as _;
 use crate::cluster::{Cluster, DEADLINE, shell_command};
 
 #[tokio::test]
-async fn run_behaves_like_a_command_here() {
+async fn run_behaves_like_a_local_command() {
     let cluster = Cluster::start(1, &[]);
     let shell = cluster.shell();
     assert_eq!(shell.succeed("run -- echo hello world").await.text, "hello world\n");
@@ -17,8 +17,8 @@ async fn run_behaves_like_a_command_here() {
     assert!(missing.contains("cannot run /no/such: No such file"), "{missing}");
     let missing = shell.fail("run --directory /no/such -- true", 127).await;
     assert!(missing.contains("cannot enter the directory /no/such"), "{missing}");
-    let late = shell.fail("run --time-limit 50ms -- sleep 1000", 143).await;
-    assert!(late.contains("stopped after its time limit of 50 ms"), "{late}");
+    let timed_out = shell.fail("run --time-limit 50ms -- sleep 1000", 143).await;
+    assert!(timed_out.contains("stopped after its time limit of 50 ms"), "{timed_out}");
     let list = shell.succeed("list --state failed").await;
     assert_eq!(list.json[0].as_array().unwrap().len(), 4, "{list:?}");
     assert!(shell.succeed("show 1").await.text.starts_with("task 1 succeeded\n"));
@@ -51,8 +51,8 @@ async fn binary_and_large_output_arrives_as_it_was_written() {
     // Without input, a command reads the end of file instead of waiting forever.
     assert_eq!(read("cat", "").await, (vec![], vec![], 0));
     // Background processes are killed with the command, instead of keeping its output open.
-    let left = "sleep 1000 & setsid sleep 1000 & echo left";
-    assert_eq!(read(left, "").await, (b"left\n".into(), vec![], 0));
+    let background = "sleep 1000 & setsid sleep 1000 & echo left";
+    assert_eq!(read(background, "").await, (b"left\n".into(), vec![], 0));
     let (output, _, dropped) = read("head -c 2000000 /dev/zero", "").await;
     assert_eq!((output.len(), dropped), (256 << 10, 2_000_000 - (256 << 10)));
     let last = cluster.execute("output 4", DEADLINE).collect::<Vec<_>>().await.pop();
@@ -74,7 +74,7 @@ async fn worker_limits_programs_and_their_memory() {
 }
 
 #[tokio::test]
-async fn task_runs_where_most_slots_are_free_or_where_it_must() {
+async fn task_runs_on_its_target_or_on_the_worker_with_most_free_slots() {
     let cluster = Cluster::start(2, &[("TASKS_SLOTS", "2")]);
     let (shell, client) = (cluster.shell(), cluster.client());
     // Both are connected.

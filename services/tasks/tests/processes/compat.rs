@@ -27,7 +27,7 @@ async fn next(commands: &mut Streaming<Command>) -> String {
 }
 
 #[tokio::test]
-async fn legacy_worker_receives_bare_commands_while_none_of_ours_is_connected() {
+async fn legacy_worker_receives_bare_commands_while_no_native_one_is_connected() {
     let mut cluster = Cluster::start(1, &[]);
     let tasks = cluster.client();
     let first = tasks.submit(shell_command("true")).await.unwrap();
@@ -40,8 +40,8 @@ async fn legacy_worker_receives_bare_commands_while_none_of_ours_is_connected() 
         (tasks.workers().await.unwrap().len() == 2).then_some(())
     })
     .await;
-    let ours = tasks.submit(shell_command("true")).await.unwrap();
-    assert_eq!(cluster.until(ours, |task| task.state.is_final()).await.exit_code, Some(0));
+    let native = tasks.submit(shell_command("true")).await.unwrap();
+    assert_eq!(cluster.until(native, |task| task.state.is_final()).await.exit_code, Some(0));
     let argv = vec!["echo".into(), "a b".into()];
     let all = tasks.submit(Spec { argv, target: Target::All, ..Spec::default() }).await.unwrap();
     assert_eq!(next(&mut commands).await, "echo 'a b'");
@@ -49,13 +49,13 @@ async fn legacy_worker_receives_bare_commands_while_none_of_ours_is_connected() 
 
     tasks.drain("worker-1", false).await.unwrap();
     cluster.workers[0] = None;
-    let elsewhere = Spec { directory: "/tmp".into(), ..shell_command("not for it") };
-    let elsewhere = tasks.submit(elsewhere).await.unwrap();
+    let with_directory = Spec { directory: "/tmp".into(), ..shell_command("not for it") };
+    let with_directory = tasks.submit(with_directory).await.unwrap();
     let bare = tasks.submit(shell_command("echo hello world")).await.unwrap();
     assert_eq!(next(&mut commands).await, "echo hello world");
     let sent = cluster.until(bare, |task| task.state.is_final()).await;
     assert_eq!((&*sent.reason, sent.exit_code), ("sent", None));
-    assert_eq!(tasks.show(elsewhere).await.unwrap().task.state, State::Queued);
+    assert_eq!(tasks.show(with_directory).await.unwrap().task.state, State::Queued);
     cluster.shell().fail("run -- true", 1).await;
 }
 
@@ -67,12 +67,12 @@ async fn output_is_on_the_console_of_the_worker_but_not_for_observers() {
     let channel = Connector::new(None).connect(&cluster.worker_addresses[0], DEADLINE).await;
     let request = WatchRequest { logs: LogLevel::Trace.into(), ..WatchRequest::default() };
     let watching = ObserveServiceClient::new(channel.unwrap()).watch(request).await;
-    let mut seen = watching.unwrap().into_inner();
+    let mut responses = watching.unwrap().into_inner();
     let id = cluster.client().submit(shell_command("echo confidential; sleep 0.2")).await.unwrap();
     until_logged(worker, "\"message\":\"confidential\"").await;
     cluster.until(id, |task| task.state.is_final()).await;
     worker.signal(rustix::process::Signal::TERM);
-    while let Ok(Some(response)) = seen.message().await {
+    while let Ok(Some(response)) = responses.message().await {
         assert!(!format!("{response:?}").contains("confidential"), "{response:?}");
     }
 }
@@ -129,7 +129,7 @@ impl NodeService for LegacyMaster {
         &self,
         _: Request<Action>,
     ) -> Result<Response<Self::AssignTaskStream>, Status> {
-        // Longer than a worker waits for a master of ours.
+        // Longer than a worker waits for a native master.
         tokio::time::sleep(Duration::from_millis(2_500)).await;
         let command = tokio_stream::once(Ok(Command { data: self.0.clone() }));
         Ok(Response::new(Box::pin(command.chain(tokio_stream::pending()))))

@@ -1,4 +1,4 @@
-//! Masters and workers that die, freeze or lose each other. What the tasks have written to a file
+//! Masters and workers that die, freeze or lose their connection. The tasks write to a file, which
 //! shows whether they ran twice at the same time.
 
 use std::fs;
@@ -18,9 +18,9 @@ use tokio_stream::StreamExt as _;
 
 use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE, shell_command};
 
-/// Writes the number of its attempt to a file again and again until there is a file `go`. So does a
-/// process that has left its group.
-const ALIVE: &str = "
+/// Writes the number of its attempt to a file again and again until there is a file `go`. A child
+/// that has left the process group does the same.
+const LONG_COMMAND: &str = "
     alive='while [ ! -e go ]; do echo $TASK_ATTEMPT >> alive; sleep 0.02; done'
     echo $$ > pid; echo attempt $TASK_ATTEMPT
     setsid sh -c \"$alive\" &
@@ -43,10 +43,11 @@ struct LongTask {
 }
 
 impl LongTask {
-    /// Starts one, and waits until it writes.
+    /// Starts the task, and waits until it writes.
     async fn start(cluster: &Cluster) -> Self {
         let directory = cluster.directory.path().to_owned();
-        let spec = Spec { directory: directory.display().to_string(), ..shell_command(ALIVE) };
+        let spec =
+            Spec { directory: directory.display().to_string(), ..shell_command(LONG_COMMAND) };
         let task = Self { id: cluster.client().submit(spec).await.unwrap(), directory };
         task.until_alive(1).await;
         task
@@ -62,8 +63,8 @@ impl LongTask {
         until(&format!("attempt {attempt} or a later one writes"), has_written).await;
     }
 
-    /// Lets the task end, and checks that no attempt wrote after the next one had begun.
-    async fn end(self, cluster: &Cluster, attempts: impl RangeBounds<u32>) {
+    /// Lets the task finish, and checks that no attempt wrote after the next one had begun.
+    async fn finish(self, cluster: &Cluster, attempts: impl RangeBounds<u32>) {
         fs::write(self.directory.join("go"), "").unwrap();
         let task = cluster.until(self.id, |task| task.state.is_final()).await;
         assert!(task.state == State::Succeeded && attempts.contains(&task.attempt), "{task:?}");
@@ -85,7 +86,7 @@ async fn task_of_a_killed_worker_runs_at_once_when_the_worker_is_started_again()
     session.unlock().unwrap();
     cluster.start_worker(0);
     task.until_alive(2).await;
-    task.end(&cluster, 2..=2).await;
+    task.finish(&cluster, 2..=2).await;
 }
 
 #[tokio::test]
@@ -99,7 +100,7 @@ async fn frozen_worker_loses_its_task_before_another_one_begins() {
     worker.signal(Signal::CONT);
     let id = cluster.client().submit(shell_command("true")).await.unwrap();
     cluster.until(id, |task| task.state == State::Succeeded).await;
-    task.end(&cluster, 2..).await;
+    task.finish(&cluster, 2..).await;
 }
 
 #[tokio::test]
@@ -111,7 +112,7 @@ async fn task_keeps_running_while_the_master_is_killed_and_started_again() {
         cluster.start_master(0);
         cluster.client().workers().await.unwrap();
     }
-    task.end(&cluster, 1..=1).await;
+    task.finish(&cluster, 1..=1).await;
 }
 
 #[tokio::test]
@@ -130,7 +131,7 @@ async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
         .await;
     cluster.start_master(0);
     task.until_alive(2).await;
-    task.end(&cluster, 2..).await;
+    task.finish(&cluster, 2..).await;
     let last = following.await.unwrap().pop();
     assert!(matches!(last, Some(Output::Response(_))), "{last:?}");
 }
@@ -163,7 +164,7 @@ async fn cancelled_task_leaves_no_process_behind() {
 
 #[tokio::test]
 async fn stopped_worker_drains_and_returns_what_takes_too_long() {
-    // A busy machine returns the task within the second half.
+    // The second half of the grace period lets even a busy machine return the task.
     let mut cluster = Cluster::start(1, &[("ENSEMBLE_GRACE_MS", "6000"), LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     let worker = cluster.workers[0].as_mut().unwrap();
@@ -173,7 +174,7 @@ async fn stopped_worker_drains_and_returns_what_takes_too_long() {
     assert_eq!(cluster.client().workers().await.unwrap(), []);
     cluster.start_worker(0);
     task.until_alive(2).await;
-    task.end(&cluster, 2..=2).await;
+    task.finish(&cluster, 2..=2).await;
 }
 
 #[tokio::test]
@@ -202,6 +203,6 @@ async fn full_disk_rejects_new_tasks_while_running_ones_continue() {
     assert!(rejected.message().starts_with("the database is unavailable: "), "{rejected}");
     assert!(renew(2).await > 0, "leases are still renewed");
     limit_files(None);
-    task.end(&cluster, 1..=1).await;
+    task.finish(&cluster, 1..=1).await;
     cluster.shell().succeed("run -- true").await;
 }

@@ -84,7 +84,7 @@ impl Postgres {
                 assert!(started.elapsed() < DEADLINE, "PostgreSQL does not start");
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
-            // Processes of the last server may still be ending.
+            // Processes of the last server may still be exiting.
             assert!(started.elapsed() < DEADLINE, "PostgreSQL does not start");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

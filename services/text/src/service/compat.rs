@@ -56,8 +56,8 @@ impl Isprime for Service {
             let number = request?.num;
             // No negative number is prime.
             let is_prime = || Ok(u64::try_from(number).is_ok_and(operations::is_prime));
-            let is = if service.handle(is_prime)? { "is" } else { "is not" };
-            Ok(compat::PrimeAnswer { text: format!("{number} {is} prime") })
+            let verb = if service.handle(is_prime)? { "is" } else { "is not" };
+            Ok(compat::PrimeAnswer { text: format!("{number} {verb} prime") })
         });
         Ok(Response::new(Box::pin(responses)))
     }

@@ -22,7 +22,7 @@ use self::servers::{Kind, NODES, Servers};
 
 /// Measure the distributed lock, and print each figure beside that of Redis
 ///
-/// All servers listen on loopback and end with the benchmark, which removes their data. It fails
+/// All servers listen on loopback and stop with the benchmark, which removes their data. It fails
 /// only when something cannot be measured, not when a goal is missed.
 #[derive(Debug, Parser)]
 struct Cli {
@@ -112,13 +112,13 @@ async fn locks(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
 }
 
 /// Runs clients that want the same lock for some time.
-async fn contend(servers: &Servers, clients: usize, length: Duration) -> anyhow::Result<Tally> {
+async fn contend(servers: &Servers, clients: usize, duration: Duration) -> anyhow::Result<Tally> {
     let mut running = JoinSet::new();
     for client in 0..clients {
         let mut lock_client = servers.lock_client(client).await?;
         running.spawn(async move {
             let (started, mut tally) = (Instant::now(), Tally::default());
-            while started.elapsed() < length {
+            while started.elapsed() < duration {
                 let began = Instant::now();
                 match timeout(DEADLINE, lock_client.lock_and_unlock()).await {
                     Ok(Ok(())) => tally.record(began.elapsed()),
@@ -129,13 +129,13 @@ async fn contend(servers: &Servers, clients: usize, length: Duration) -> anyhow:
             tally
         });
     }
-    Tally::collect(running, length).await
+    Tally::collect(running, duration).await
 }
 
 /// Kills the node whose client holds the lock, while a client of another node waits.
 async fn failovers(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut ring = Servers::start(cli, Kind::Ring).await?;
-    let mut taken = Vec::new();
+    let mut times_ms = Vec::new();
     for failover in 0..schedule.failovers {
         let (victim, next) = (failover % NODES, (failover + 2) % NODES);
         Ring::connect(ring.addresses[victim]).await?.lock().await?;
@@ -150,14 +150,14 @@ async fn failovers(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>
         sleep(Duration::from_millis(50)).await;
         let killed = Instant::now();
         ring.processes[victim].kill();
-        taken.push((timeout(DEADLINE, waiting).await??? - killed).as_secs_f64() * 1e3);
+        times_ms.push((timeout(DEADLINE, waiting).await??? - killed).as_secs_f64() * 1e3);
         ring.restart(victim).await?;
     }
     let mut section = Section::new("kill -9 the holder's node: time until the next lock", "");
-    let taken = Spread::of(taken);
+    let times_ms = Spread::of(times_ms);
     let what = format!("median of {}", schedule.failovers);
-    section.add(Figure::new(what, "ms", taken.median).goal(Goal::AtMost(1000.0)));
-    section.note(format!("{:.0} to {:.0} ms", taken.min, taken.max));
+    section.add(Figure::new(what, "ms", times_ms.median).goal(Goal::AtMost(1000.0)));
+    section.note(format!("{:.0} to {:.0} ms", times_ms.min, times_ms.max));
     Ok(vec![section])
 }
 

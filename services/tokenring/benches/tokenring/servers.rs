@@ -112,7 +112,7 @@ impl Servers {
     }
 }
 
-/// The kernel kills the program when this one is killed and cannot do it.
+/// Returns a command whose process the kernel kills if the benchmark itself is killed.
 fn command(program: &Path) -> Command {
     let mut command = Command::new("setpriv");
     command.env_clear().args(["--pdeathsig", "KILL", "--"]).arg(program);

@@ -187,10 +187,10 @@ impl TokenRing {
     }
 
     /// Arms the timer after which the token is considered lost.
-    fn arm_token_timeout(&mut self, within: Duration, out: &mut Outbox<Self>) {
-        let within = within + self.stagger_delay();
-        self.token_deadline = self.now + within;
-        out.arm(Timer::TokenLost, within);
+    fn arm_token_timeout(&mut self, timeout: Duration, out: &mut Outbox<Self>) {
+        let timeout = timeout + self.stagger_delay();
+        self.token_deadline = self.now + timeout;
+        out.arm(Timer::TokenLost, timeout);
     }
 
     /// Waits for the token after a start. No token exists if all nodes have started and none knows

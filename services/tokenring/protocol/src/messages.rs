@@ -106,7 +106,8 @@ pub enum Request {
     Unlock(RequestId, FencingToken),
     /// Creates the token if there is none. The response is the highest known fencing token.
     Start(RequestId),
-    /// Passes the token on, because this node is stopping. The response follows when it has.
+    /// Passes the token on, because this node is stopping. The response follows once the token is
+    /// sent.
     Leave(RequestId),
 }
 

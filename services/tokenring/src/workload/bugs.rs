@@ -87,7 +87,7 @@ impl Model for Nodes {
         random: &mut StdRng,
     ) -> (&'static str, Value, Request) {
         let is_try = random.random_bool(0.2);
-        // The client never releases the lock, so it ends with its lease.
+        // The client never releases the lock, so it is revoked when its lease expires.
         let lease = Duration::from_millis(20);
         let lock = Lock { label: String::new(), lease, is_try };
         ("lock", json!({ "try": is_try }), Request::Lock(request_id, lock))

@@ -1,7 +1,7 @@
 //! Measures transfers of a file beside quinn (QUIC), in the same run.
 //!
 //! Two network namespaces with an MTU of 1500 stand for two machines. Both sides of quinn keep
-//! everything in memory and encrypt; our server hashes and stores the file.
+//! everything in memory and encrypt; `transfer-server` hashes and stores the file.
 
 mod network;
 mod quinn;
@@ -29,7 +29,7 @@ const KEY: &str = "sixteen letters!";
 
 /// Measure file transfers, and print each figure beside that of quinn
 ///
-/// Most parts need root, because they make two network namespaces, which end with the benchmark. It
+/// Most parts need root, because they make two network namespaces, which are deleted afterwards. It
 /// fails only when something cannot be measured, not when a goal is missed.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -82,7 +82,7 @@ impl Task {
     }
 }
 
-/// Sends a file with our client, and prints how long it took and how far it was when.
+/// Sends a file with the native client, and prints the duration and the progress over time.
 fn send(server: SocketAddr, file: &PathBuf, name: &str, key: Option<String>) -> anyhow::Result<()> {
     let client = Client { key, ..Client::new(server, Duration::from_secs(10)) };
     let (file, started, mut progress) = (File::open(file)?, Instant::now(), Vec::new());
@@ -162,7 +162,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// Runs a client to its end.
+    /// Runs a client until it exits.
     async fn client(&self, task: &str, arguments: &[String]) -> anyhow::Result<Value> {
         let mut command = self.task(CLIENT, task, arguments)?;
         command.stderr(Stdio::inherit());
@@ -178,17 +178,17 @@ impl Testbed {
         self.client("send", &arguments).await
     }
 
-    /// Megabytes per second of ours, ours with a key, and quinn with cubic and with BBR.
+    /// Compares the rate of the native protocol, with and without a key, to that of quinn.
     async fn compare(
         &self,
-        ours: SocketAddr,
+        native: SocketAddr,
         quinn: SocketAddr,
-        what: &str,
+        label: &str,
     ) -> anyhow::Result<[Figure; 2]> {
         let mut rates = [const { Vec::new() }; 3];
         for round in 0..=self.rounds {
-            let mut measured = vec![self.send(ours, "file", false).await?];
-            measured.push(self.send(sealed(ours), "file", true).await?);
+            let mut measured = vec![self.send(native, "file", false).await?];
+            measured.push(self.send(sealed(native), "file", true).await?);
             // Cubic would need minutes on the slow link.
             let is_slow = self.network.is_none();
             for congestion in if is_slow { &["bbr"][..] } else { &["cubic", "bbr"] } {
@@ -198,22 +198,22 @@ impl Testbed {
             }
             let rate = |value: &Value| Some(self.size as f64 / 1e6 / value["seconds"].as_f64()?);
             let all = measured.iter().map(rate).collect::<Option<Vec<_>>>().context("seconds")?;
-            eprintln!("{what}: {all:.0?}");
+            eprintln!("{label}: {all:.0?}");
             // The first round warms up.
             if round > 0 {
                 let round = [all[0], all[1], all[2..].iter().copied().fold(0.0, f64::max)];
                 rates.iter_mut().zip(round).for_each(|(rates, rate)| rates.push(rate));
             }
         }
-        let [ours, sealed, peer] = &rates;
+        let [native, sealed, peer] = &rates;
         let median = |rates: &[f64]| Spread::of(rates.iter().copied()).median;
-        let figure = |what: String, ours: &[f64]| {
-            let figure = Figure::new(what, "MB/s", median(ours)).against(median(peer));
-            figure.by_rounds(Spread::of_ratios(ours, peer))
+        let figure = |label: String, native: &[f64]| {
+            let figure = Figure::new(label, "MB/s", median(native)).against(median(peer));
+            figure.by_rounds(Spread::of_ratios(native, peer))
         };
-        let plain = figure(what.to_owned(), ours);
+        let plain = figure(label.to_owned(), native);
         let plain = plain.goal(Goal::RatioAtLeast(1.0)).stretch_goal(Goal::RatioAtLeast(1.5));
-        Ok([plain, figure(format!("{what}, with a key"), sealed)])
+        Ok([plain, figure(format!("{label}, with a key"), sealed)])
     }
 }
 
@@ -257,8 +257,8 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
                 testbed.start("relay", &arguments)?;
             }
             let link = |port| SocketAddr::new(server.ip(), port);
-            let what = "20 MB/s, 50 ms, 1 % loss";
-            let figures = testbed.compare(link(21_400), link(21_401), what).await?;
+            let label = "20 MB/s, 50 ms, 1 % loss";
+            let figures = testbed.compare(link(21_400), link(21_401), label).await?;
             figures.into_iter().for_each(|figure| section.add(figure));
         }
     }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// Bytes per second from the clients to the server.
 const RATE: f64 = 20e6;
-/// In each direction.
+/// The propagation delay in each direction.
 const DELAY: Duration = Duration::from_millis(25);
 /// The longest time in the queue: one bandwidth-delay product.
 const QUEUE: Duration = Duration::from_millis(50);
@@ -19,37 +19,37 @@ const QUEUE: Duration = Duration::from_millis(50);
 const LOSS: u64 = 100;
 const QUEUE_LIMIT: usize = 65_536;
 
-/// A packet, when it arrives, and where.
+/// A delayed packet: its delivery time, its bytes, the sending socket and the destination.
 type Delayed = (Instant, Vec<u8>, Arc<UdpSocket>, SocketAddr);
 
 pub(crate) async fn run(address: SocketAddr, server: SocketAddr) -> anyhow::Result<()> {
     let clients = Arc::new(UdpSocket::bind(address).await?);
     let (up, down) = (deliver(), deliver());
     let mut links = HashMap::<SocketAddr, Arc<UdpSocket>>::new();
-    let (mut free, mut buffer) = (Instant::now(), vec![0; 1 << 16]);
+    let (mut idle_at, mut buffer) = (Instant::now(), vec![0; 1 << 16]);
     loop {
         let (length, client) = clients.recv_from(&mut buffer).await?;
         let link = match links.get(&client) {
             Some(link) => link.clone(),
             None => {
                 let link = Arc::new(UdpSocket::bind("127.0.0.1:0").await?);
-                tokio::spawn(back(link.clone(), clients.clone(), client, down.clone()));
+                tokio::spawn(relay_responses(link.clone(), clients.clone(), client, down.clone()));
                 links.insert(client, link.clone());
                 link
             }
         };
         let now = Instant::now();
-        if now + QUEUE < free || chassis::seed().is_multiple_of(LOSS) {
+        if now + QUEUE < idle_at || chassis::seed().is_multiple_of(LOSS) {
             continue;
         }
-        free = free.max(now) + Duration::from_secs_f64(length as f64 / RATE);
+        idle_at = idle_at.max(now) + Duration::from_secs_f64(length as f64 / RATE);
         // A full queue drops the packet.
-        let _ = up.try_send((free + DELAY, buffer[..length].to_vec(), link, server));
+        let _ = up.try_send((idle_at + DELAY, buffer[..length].to_vec(), link, server));
     }
 }
 
 /// Carries the server's responses to one client.
-async fn back(
+async fn relay_responses(
     link: Arc<UdpSocket>,
     clients: Arc<UdpSocket>,
     client: SocketAddr,
@@ -62,7 +62,7 @@ async fn back(
     }
 }
 
-/// Sends packets when their time has come.
+/// Spawns a task that sends each packet at its delivery time.
 fn deliver() -> mpsc::Sender<Delayed> {
     let (sender, mut packets) = mpsc::channel::<Delayed>(QUEUE_LIMIT);
     tokio::spawn(async move {

@@ -88,7 +88,7 @@ pub(crate) struct Bbr {
     /// ACK aggregation: bytes that were acknowledged earlier than the bandwidth allows, because a
     /// busy receiver acknowledges many at once (`extra_acked` in draft-ietf-ccwg-bbr).
     extra_acked_filter: MaxFilter,
-    /// When acknowledgements were last as slow as the bandwidth.
+    /// The last time at which the ACK rate did not exceed the bandwidth.
     aggregation_start: Duration,
     /// The bytes that were acknowledged since then.
     aggregation_bytes: f64,
@@ -97,14 +97,14 @@ pub(crate) struct Bbr {
     /// The total of acknowledged bytes.
     delivered: u64,
     delivered_at: Duration,
-    /// When the packet that was acknowledged last was sent.
+    /// The send time of the most recently acknowledged packet.
     first_sent_at: Duration,
     round: u64,
-    /// The round ends when a packet is acknowledged that was sent after this many were delivered.
+    /// The round ends with the ACK of a packet sent after `delivered` reached this value.
     next_round_delivered: u64,
     /// The bandwidth that `Startup` must still exceed by 25 %, or else the pipe is full.
     full_bw: f64,
-    /// The rounds in which it has not.
+    /// The number of consecutive rounds without that growth.
     full_bw_count: u32,
 }
 
@@ -128,7 +128,7 @@ impl Bbr {
         }
     }
 
-    /// Returns the delivery state of a packet that is sent now, after `in_flight` bytes.
+    /// Returns the delivery state of a packet that is sent now, with `in_flight` bytes in flight.
     pub(crate) fn on_packet_sent(&mut self, now: Duration, in_flight: u64) -> DeliveryState {
         if in_flight == 0 {
             (self.first_sent_at, self.delivered_at) = (now, now);
@@ -221,8 +221,8 @@ impl Bbr {
                     // The result of a probe arrives during the next phase. If the bandwidth has
                     // grown, the sender probes again.
                     if cycle_index == 1 {
-                        let has_more = self.bandwidth() > 1.1 * self.full_bw;
-                        next = if has_more { 0 } else { next };
+                        let has_grown = self.bandwidth() > 1.1 * self.full_bw;
+                        next = if has_grown { 0 } else { next };
                         self.full_bw = self.bandwidth();
                     }
                     self.state = State::ProbeBw(next, now);

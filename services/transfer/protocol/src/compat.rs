@@ -142,7 +142,7 @@ impl Message {
     }
 }
 
-/// Reads a number of 63 bits, so that counting on from it cannot overflow.
+/// Reads a number of 63 bits, so that incrementing it cannot overflow.
 fn parse_number(digits: &[u8]) -> Option<u64> {
     std::str::from_utf8(digits).ok()?.trim().parse::<i64>().ok()?.try_into().ok()
 }
@@ -323,7 +323,7 @@ impl Receiver {
         output.out.arm(Timer::Ack, self.pacer.next_send_at - now);
     }
 
-    /// Acknowledges the last message, because the file is stored.
+    /// Records that the file is stored, and acknowledges the last message.
     pub(crate) fn store(&mut self, output: &mut Output<'_>) {
         self.is_stored = true;
         match self.size {
@@ -361,10 +361,10 @@ mod tests {
             data,
             Some(Message::Data { seqno: 8, chunk: Chunk { start: 8, length: 5 }, delimiter })
         );
-        for wrong in
+        for invalid in
             [&b""[..], b"s | 0 | a", b"d | x | a", b"a | ", b"h | 0 | {}", b"s | 0 | a | -1"]
         {
-            assert_eq!(Message::parse(wrong), None, "{wrong:?}");
+            assert_eq!(Message::parse(invalid), None, "{invalid:?}");
         }
     }
 

@@ -132,7 +132,7 @@ pub enum Notification {
     Closed,
 }
 
-/// A write of the driver.
+/// A write that the driver performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record {
     /// Bytes that have arrived, and their position in the file.
@@ -142,7 +142,7 @@ pub enum Record {
         /// Position in the driver's buffer.
         chunk: Chunk,
     },
-    /// Every byte before this position is written, also after a restart.
+    /// Every byte before this position is written. A restarted transfer resumes here.
     Progress(u64),
 }
 
@@ -566,7 +566,8 @@ impl Transfer {
         output.out.arm(Timer::Idle, self.idle_timeout);
     }
 
-    /// Stores the file if the hashes are equal. Begins again if earlier bytes may be wrong.
+    /// Stores the file if the hashes are equal. Otherwise a resumed transfer starts over, and any
+    /// other fails.
     fn verify(&mut self, output: &mut Output<'_>) {
         let Phase::Receiving(receiver) = &self.phase else { return };
         match receiver.hashes_match() {
@@ -591,9 +592,9 @@ impl Transfer {
 
     /// Ends the transfer if the idle timeout has expired.
     fn check_idle_timeout(&mut self, now: Duration, output: &mut Output<'_>) {
-        let left = (self.last_received_at + self.idle_timeout).saturating_sub(now);
-        if !left.is_zero() {
-            return output.out.arm(Timer::Idle, left);
+        let remaining = (self.last_received_at + self.idle_timeout).saturating_sub(now);
+        if !remaining.is_zero() {
+            return output.out.arm(Timer::Idle, remaining);
         }
         match (&self.phase, &self.role) {
             (Phase::Stored(_), _) => output.out.notify(Notification::Closed),

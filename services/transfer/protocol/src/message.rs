@@ -89,7 +89,7 @@ pub enum Message {
     /// A chunk of the file.
     #[serde(skip)]
     Data {
-        /// Unique to each packet, also when its bytes are retransmitted (RFC 9000, section 12.3).
+        /// Unique to each packet, even when its bytes are retransmitted (RFC 9000, section 12.3).
         packet_number: u64,
         /// The sender no longer waits for acknowledgements of packets before this one.
         least_unacked: u64,

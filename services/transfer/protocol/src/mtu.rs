@@ -62,26 +62,31 @@ impl MtuDiscovery {
     }
 
     /// Returns the payload length of the packet with this number. It becomes a probe if one is due.
-    pub(crate) fn next_length(&mut self, now: Duration, number: u64, pending: &RangeSet) -> u64 {
+    pub(crate) fn next_length(
+        &mut self,
+        now: Duration,
+        packet_number: u64,
+        pending: &RangeSet,
+    ) -> u64 {
         let size = PROBE_SIZES[self.candidate];
         let is_due = self.size < size && self.probe.is_none() && self.search_at <= now;
         if is_due && PACKETS_AFTER_PROBE * size <= pending.first_length() {
-            self.probe = Some(number);
+            self.probe = Some(packet_number);
             return size - self.overhead;
         }
         self.length()
     }
 
-    pub(crate) fn on_ack(&mut self, now: Duration, number: u64) {
+    pub(crate) fn on_ack(&mut self, now: Duration, packet_number: u64) {
         self.timeouts = 0;
-        if self.probe == Some(number) {
+        if self.probe == Some(packet_number) {
             self.size = PROBE_SIZES[self.candidate];
             self.restart_search(now + RAISE_INTERVAL);
         }
     }
 
-    pub(crate) fn on_loss(&mut self, now: Duration, number: u64) {
-        if self.probe.take_if(|probe| *probe == number).is_none() {
+    pub(crate) fn on_loss(&mut self, now: Duration, packet_number: u64) {
+        if self.probe.take_if(|probe| *probe == packet_number).is_none() {
             return;
         }
         self.lost_probes += 1;
@@ -93,8 +98,8 @@ impl MtuDiscovery {
         }
     }
 
-    /// Detects a black hole (section 4.3). A peer that only paused costs one round trip with
-    /// shorter datagrams.
+    /// Detects a black hole (section 4.3). A false alarm, such as a paused peer, costs one round
+    /// trip with shorter datagrams.
     pub(crate) fn on_timeout(&mut self, now: Duration) {
         self.timeouts += 1;
         if self.timeouts.is_multiple_of(MAX_PROBES) {

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_join() {
+    fn adjacent_ranges_merge() {
         let mut ranges = RangeSet::of(5, 7);
         assert!([8, 0, 7, 1].into_iter().all(|number| ranges.insert(number, number + 1)));
         assert!([0, 5, 8].into_iter().all(|number| !ranges.insert(number, number + 1)));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_ranges_join() {
+    fn overlapping_ranges_merge() {
         let mut ranges = RangeSet::of(10, 20);
         assert!(ranges.insert(30, 40) && ranges.insert(50, 60) && ranges.insert(15, 55));
         assert!(!ranges.insert(12, 60) && !ranges.insert(3, 3));

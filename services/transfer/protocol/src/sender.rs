@@ -1,4 +1,4 @@
-//! The sender. Every packet has a new packet number, also a retransmission, and the acknowledged
+//! The sender. Every packet, even a retransmission, has a new packet number, and the acknowledged
 //! numbers show which bytes are lost. Loss detection is that of QUIC (RFC 9002, section 6).
 
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use crate::ranges::RangeSet;
 use crate::receiver::MAX_RANGES_PER_ACK;
 use crate::{Chunk, Message, Output, Timer, View};
 
-/// A packet is lost when one this many numbers later is acknowledged (RFC 9002, 6.1.1).
+/// A packet is lost when a packet with a number this much higher is acknowledged (RFC 9002, 6.1.1).
 const PACKET_THRESHOLD: u64 = 3;
 /// The assumed granularity of timers (`kGranularity`).
 const GRANULARITY: Duration = Duration::from_millis(1);
@@ -74,7 +74,7 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Creates a sender of these bytes, which reach to the end of the file.
+    /// Creates a sender for the range `bytes`, which ends at the end of the file.
     pub(crate) fn new(
         now: Duration,
         bytes: Range<u64>,

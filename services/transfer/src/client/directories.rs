@@ -33,7 +33,7 @@ enum Step {
     Directory(Attributes, String),
 }
 
-/// A [`Client::get`] that is running.
+/// The state of a running [`Client::get`].
 struct Download<'a> {
     client: &'a Client,
     root: RootDirectory,
@@ -43,7 +43,8 @@ struct Download<'a> {
 }
 
 impl Client {
-    /// Sends what is at a path. Links inside a directory are not followed, but reported as skipped.
+    /// Sends a file or a directory. Links inside a directory are not followed, but reported as
+    /// skipped.
     ///
     /// # Errors
     ///
@@ -60,9 +61,9 @@ impl Client {
             return self.put(file, name, resume, on_progress);
         }
         // All steps are listed first, because the server's directory may lie inside this one.
-        let (mut steps, mut all) = (Vec::new(), Summary::default());
-        walk(path, name, &mut steps, &mut all)?;
-        let (size, mut sent) = (all.bytes, 0);
+        let (mut steps, mut total) = (Vec::new(), Summary::default());
+        walk(path, name, &mut steps, &mut total)?;
+        let (size, mut sent) = (total.bytes, 0);
         for step in steps {
             let on_progress = &mut |view: &View| {
                 on_progress(&View { size, done: size.min(sent + view.done), ..view.clone() })
@@ -72,22 +73,22 @@ impl Client {
                 Step::File(path, name) => {
                     let file = open_regular(&path).with_context(|| path.display().to_string())?;
                     let summary = self.put(file, &name, resume, on_progress)?;
-                    all.is_unverified |= summary.is_unverified;
+                    total.is_unverified |= summary.is_unverified;
                     sent += summary.bytes;
                 }
                 Step::Directory(attributes, name) => {
                     let action = Action::Put { name, size: 0, attributes, resume: false };
-                    let receive = &mut |_: &ServerHello| bail!("the server sends a file");
+                    let open_destination = &mut |_: &ServerHello| bail!("the server sends a file");
                     self.run(
                         action,
                         Content::List(tempfile::tempfile()?, 0),
                         on_progress,
-                        receive,
+                        open_destination,
                     )?;
                 }
             }
         }
-        Ok(Summary { bytes: sent, ..all })
+        Ok(Summary { bytes: sent, ..total })
     }
 
     /// Receives a file or a directory into a directory, under the last part of its name.
@@ -108,7 +109,7 @@ impl Client {
         let mut download =
             Download { client: self, root, options, on_progress, summary: Summary::default() };
         let received = download.receive(name, name.rsplit('/').next().unwrap_or(name));
-        // A directory that cannot be listed can still receive files.
+        // Errors are ignored, because a directory that cannot be listed can still receive files.
         let _ = trim(&download.root, RESUME_LIMIT);
         received.map(|()| download.summary)
     }
@@ -119,7 +120,7 @@ fn check(name: &str) -> anyhow::Result<()> {
 }
 
 /// Adds the steps that send a directory, and counts its files.
-fn walk(path: &Path, name: &str, steps: &mut Vec<Step>, all: &mut Summary) -> anyhow::Result<()> {
+fn walk(path: &Path, name: &str, steps: &mut Vec<Step>, total: &mut Summary) -> anyhow::Result<()> {
     check(name)?;
     let context = || path.display().to_string();
     let attributes = attributes(&path.metadata().with_context(context)?);
@@ -129,11 +130,11 @@ fn walk(path: &Path, name: &str, steps: &mut Vec<Step>, all: &mut Summary) -> an
         match entry.kind {
             Kind::File => {
                 check(&name)?;
-                (all.files, all.bytes) = (all.files + 1, all.bytes + entry.size);
+                (total.files, total.bytes) = (total.files + 1, total.bytes + entry.size);
                 steps.push(Step::File(path, name));
             }
-            Kind::Directory => walk(&path, &name, steps, all)?,
-            Kind::Other => all.skipped.push(escape(name.as_bytes())),
+            Kind::Directory => walk(&path, &name, steps, total)?,
+            Kind::Other => total.skipped.push(escape(name.as_bytes())),
         }
     }
     steps.push(Step::Directory(attributes, name.to_owned()));
@@ -146,16 +147,16 @@ impl Download<'_> {
         let Self { client, root, options, on_progress, summary } = self;
         let overwrite = if options.force { Overwrite::Forced } else { Overwrite::Never };
         let mut found = None;
-        let receive = &mut |server_hello: &ServerHello| {
+        let open_destination = &mut |server_hello: &ServerHello| {
             let (root, name, size) = (root.clone(), local.to_owned(), server_hello.size);
             let attributes = Some(server_hello.attributes);
             let target = Target { root, name, size, attributes, overwrite };
-            let is_repeated = found.replace(target.clone()).is_some();
+            let is_restarted = found.replace(target.clone()).is_some();
             let mut partial = Partial::new(target)?;
             if server_hello.attributes.is_directory {
                 return receive_list(server_hello);
             }
-            let progress = if options.resume || is_repeated { partial.resume() } else { 0 };
+            let progress = if options.resume || is_restarted { partial.resume() } else { 0 };
             let free = partial.target.root.free()?;
             ensure!(size - progress <= free, "{size} bytes; the disk has room for {free}");
             Ok((Content::Partial(partial), progress))
@@ -170,7 +171,7 @@ impl Download<'_> {
             Action::Get { name: name.to_owned() },
             Content::None,
             on_progress,
-            receive,
+            open_destination,
         )?;
         let target = found.context("the server sent no file")?;
         if !target.attributes.is_some_and(|attributes| attributes.is_directory) {
@@ -188,7 +189,7 @@ impl Download<'_> {
                 self.summary.skipped.push(escape(name.as_bytes()));
                 continue;
             }
-            // The server chooses these names.
+            // These names come from the server, so they are not trusted.
             check(&name)?;
             self.receive(&name, &local)?;
         }

@@ -25,7 +25,8 @@ const RESET_INTERVAL: Duration = Duration::from_millis(20);
 /// A transfer without progress for this long may be evicted.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A directory that a thread reads, because a large one would stop all transfers.
+/// A directory listing in progress. Another thread reads the directory, because a large one would
+/// block all transfers.
 pub(super) struct Listing {
     incoming: Incoming,
     attributes: Attributes,
@@ -101,7 +102,7 @@ impl Server {
     ) -> io::Result<()> {
         match &client_hello.action {
             &Action::Put { ref name, size, attributes, resume } => {
-                let mut partial = self.receive(name, size, Some(attributes))?;
+                let mut partial = self.new_partial(name, size, Some(attributes))?;
                 let has_taken_over = resume && self.take_over(incoming, &partial.target);
                 let from = if resume { partial.resume() } else { 0 };
                 self.check_room(size - from)?;
@@ -155,7 +156,7 @@ impl Server {
             Some((&older, _)) => self.remove(older),
             None => (),
         }
-        let content = Content::Partial(self.receive(name, *size, None)?);
+        let content = Content::Partial(self.new_partial(name, *size, None)?);
         self.check_room(*size)?;
         let transfer = Transfer::compat_server(PEER, start.clone(), self.limits.rate);
         self.start(chassis::seed(), incoming, transfer.expect("a start message"), content).map(drop)
@@ -208,7 +209,7 @@ impl Server {
         Ok(())
     }
 
-    fn receive(
+    fn new_partial(
         &self,
         name: &str,
         size: u64,
@@ -233,7 +234,7 @@ impl Server {
         Ok(())
     }
 
-    /// Ends older transfers of the file that a client resumes, because that client has probably
+    /// Removes older transfers of the file that a client resumes, because that client has probably
     /// abandoned them. Two running clients take the file from each other only once.
     fn take_over(&mut self, incoming: &Incoming, target: &Target) -> bool {
         let now = self.endpoint.now();

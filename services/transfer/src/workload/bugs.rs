@@ -42,7 +42,7 @@ fn hash(random: &mut StdRng) -> Value {
     format!("{:016x}", random.random::<u64>()).into()
 }
 
-/// Draws a request. Few files, so that clients use the same one.
+/// Returns a random request. There are few files, so that clients use the same one.
 fn request(random: &mut StdRng) -> (&'static str, Value) {
     let file = format!("f{}", random.random_range(1..=2));
     match random.random() {

@@ -40,14 +40,19 @@ fn store_with(id_space: IdSpace, items: impl IntoIterator<Item = Item>) -> Store
     store
 }
 
-fn sum<'a>(some: impl Iterator<Item = (&'a (Id, Key), Version)>) -> Fingerprint {
-    some.fold(Fingerprint::default(), |sum, ((id, key), version)| Fingerprint {
+fn sum<'a>(versions: impl Iterator<Item = (&'a (Id, Key), Version)>) -> Fingerprint {
+    versions.fold(Fingerprint::default(), |sum, ((id, key), version)| Fingerprint {
         count: sum.count + 1,
         hash: sum.hash ^ hash(*id, key, version),
     })
 }
 
-fn operate(store: &mut Store, model: &mut Model, now: Duration, random: &mut StdRng) {
+fn apply_random_operation(
+    store: &mut Store,
+    model: &mut Model,
+    now: Duration,
+    random: &mut StdRng,
+) {
     let last = store.id_space.last().0;
     let (offset, byte) = (random.random_range(0..=last.min(40)), random.random_range(0..3_u8));
     let (id, key) = (Id(last - offset), Key::from(vec![byte]));
@@ -83,7 +88,7 @@ fn assert_same(store: &Store, model: &Model, now: Duration) {
         );
         let item_sent = store.item(item_key, now, TOMBSTONE_TTL).expect("the key is stored");
         match (item_sent.content, state) {
-            (Content::Value(item_sent), Ok(value)) => assert_eq!(*item_sent, **value),
+            (Content::Value(sent), Ok(value)) => assert_eq!(*sent, **value),
             (Content::Tombstone(age), Err(until)) => assert_eq!(now + TOMBSTONE_TTL, *until + age),
             _ => panic!("one holds a value, the other was removed"),
         }
@@ -106,7 +111,7 @@ fn random_operations_match_a_model() {
         let id_space = IdSpace::new([3, 10, 11, 64][seed as usize % 4]);
         let (mut store, mut model, mut now) = (Store::new(id_space), Model::new(), NOW);
         for _ in 0..200 {
-            operate(&mut store, &mut model, now, &mut random);
+            apply_random_operation(&mut store, &mut model, now, &mut random);
             if random.random_bool(0.1) {
                 now += Duration::from_secs(random.random_range(0..40));
                 store.expire(now);
@@ -124,7 +129,7 @@ fn fingerprint_of_an_interval_is_the_sum_of_its_items() {
         let mut random = StdRng::seed_from_u64(seed);
         let (mut store, mut model) = (Store::new(id_space), Model::new());
         for _ in 0..150 {
-            operate(&mut store, &mut model, NOW, &mut random);
+            apply_random_operation(&mut store, &mut model, NOW, &mut random);
         }
         let ends = (0..=id_space.last().0.min(20)).chain(id_space.last().0.saturating_sub(45)..);
         let ends =
@@ -138,10 +143,10 @@ fn fingerprint_of_an_interval_is_the_sum_of_its_items() {
             assert_eq!(store.values(interval), values as u64, "{interval:?}");
             for (bucket, fingerprint) in store.fingerprints(interval) {
                 let (begin, end) = store.bucket_range(bucket);
-                let here = inside().filter(|((id, _), _)| begin <= *id && *id <= end);
+                let in_bucket = inside().filter(|((id, _), _)| begin <= *id && *id <= end);
                 assert_eq!(
                     fingerprint,
-                    sum(here.map(|(item_key, (version, _))| (item_key, *version)))
+                    sum(in_bucket.map(|(item_key, (version, _))| (item_key, *version)))
                 );
             }
             let outside = model.keys().find(|(id, _)| !interval.contains(*id, id_space));
@@ -173,7 +178,7 @@ fn first_item_outside_several_intervals_is_found() {
     }
 }
 
-/// Reconciles two stores as `repair` does between two nodes. Returns the number of messages.
+/// Reconciles two stores as anti-entropy does between two nodes. Returns the number of messages.
 fn reconcile(ours: &mut Store, theirs: &mut Store, interval: Interval) -> u32 {
     let mut messages = 1;
     while ours.fingerprint(interval) != theirs.fingerprint(interval) {
@@ -214,7 +219,7 @@ fn reconcile(ours: &mut Store, theirs: &mut Store, interval: Interval) -> u32 {
     messages
 }
 
-fn two(count: u64, value: usize, width: u64, seed: u64) -> (Store, Store) {
+fn diverged_stores(count: u64, value: usize, width: u64, seed: u64) -> (Store, Store) {
     let id_space = IdSpace::new(64);
     let mut random = StdRng::seed_from_u64(seed);
     let (mut ours, mut theirs) = (Store::new(id_space), Store::new(id_space));
@@ -240,7 +245,7 @@ fn different_stores_converge_in_few_messages() {
     for (seed, (count, value)) in (0..).zip(sizes) {
         // All items have one id, are in one bucket, in a few, or spread over the circle.
         for width in [1, 1 << 10, 1 << 57, u64::MAX] {
-            let (mut ours, mut theirs) = two(count, value, width, seed);
+            let (mut ours, mut theirs) = diverged_stores(count, value, width, seed);
             let messages = reconcile(&mut ours, &mut theirs, whole);
             assert_eq!(ours.items.len(), theirs.items.len());
             for (item_key, stored) in &ours.items {

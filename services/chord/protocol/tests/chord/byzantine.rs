@@ -1,4 +1,4 @@
-//! Byzantine nodes, which send arbitrary messages. They may corrupt the ring while they are there,
+//! Byzantine nodes, which send arbitrary messages. They may corrupt the ring while they run,
 //! but must not crash or overload other nodes, or leave a caller without a response.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ const TIMEOUT: Duration = ms(1_000);
 const BITS: [u32; 3] = [5, 16, 64];
 
 #[derive(Debug)]
-enum Actor {
+enum Node {
     Honest(Box<Chord>),
     Byzantine(Box<ByzantineNode>),
 }
@@ -40,7 +40,7 @@ struct ByzantineNode {
     view: View,
 }
 
-impl Protocol for Actor {
+impl Protocol for Node {
     type Message = Message;
     type Timer = Timer;
     type Request = Request;
@@ -83,7 +83,7 @@ impl Protocol for Actor {
 }
 
 impl ByzantineNode {
-    fn step(&mut self, input: Input<Actor>, out: &mut Outbox<Actor>) {
+    fn step(&mut self, input: Input<Node>, out: &mut Outbox<Node>) {
         match input {
             Input::Message(_, Message { from, body, .. }) => match body {
                 Body::Request { request_id, request } => {
@@ -120,7 +120,7 @@ impl ByzantineNode {
         }
     }
 
-    fn send(&mut self, to: Peer, body: Body, out: &mut Outbox<Actor>) {
+    fn send(&mut self, to: Peer, body: Body, out: &mut Outbox<Node>) {
         let from = if self.random.random_bool(0.9) { self.me.clone() } else { self.peer() };
         out.send(to.node(), Message { from, to, body });
     }
@@ -315,7 +315,7 @@ impl ByzantineNode {
 
 /// A ring of honest nodes, which byzantine ones join.
 struct MixedRing {
-    simulator: Simulator<Actor>,
+    simulator: Simulator<Node>,
     id_space: IdSpace,
     honest: Vec<NodeId>,
     byzantine_nodes: Vec<NodeId>,
@@ -353,9 +353,9 @@ impl MixedRing {
                 let (requests, view) = (Vec::new(), chord.view());
                 let byzantine =
                     ByzantineNode { me: own_peer, id_space, others, random, requests, view };
-                return Actor::Byzantine(Box::new(byzantine));
+                return Node::Byzantine(Box::new(byzantine));
             }
-            Actor::Honest(Box::new(chord))
+            Node::Honest(Box::new(chord))
         };
         let mut simulator = Simulator::new(seed, honest.clone(), make);
         simulator.set_fault_profile(FaultProfile {
@@ -400,11 +400,11 @@ impl MixedRing {
     }
 
     fn is_correct(&self) -> Result<(), String> {
-        let honest = self.simulator.nodes().filter_map(|(_, actor)| match actor {
-            Actor::Honest(chord) => Some(&**chord),
-            Actor::Byzantine(_) => None,
+        let honest = self.simulator.nodes().filter_map(|(_, node)| match node {
+            Node::Honest(chord) => Some(&**chord),
+            Node::Byzantine(_) => None,
         });
-        let ring = RingChecker::of(self.id_space, 3, honest);
+        let ring = RingChecker::new(self.id_space, 3, honest);
         if ring.len() != self.honest.len() {
             return Err(format!("{} members", ring.len()));
         }

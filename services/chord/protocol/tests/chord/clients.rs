@@ -18,7 +18,7 @@ struct History {
     last: Option<Option<Value>>,
     /// Whether the outcome of some write is unknown.
     uncertain: bool,
-    /// Pending writes, and the number of all writes.
+    /// The numbers of pending writes and of all writes.
     pending_writes: u32,
     writes: u64,
     /// Whether a save was acknowledged, and whether a removal was attempted.
@@ -140,8 +140,8 @@ impl Clients {
             (Action::Find | Action::Remove, Ok(Outcome::Missing), Some(_)) => {
                 panic!("{name} is missing")
             }
-            (Action::Find, Ok(Outcome::Found(_)), None) => panic!("{name} is back"),
-            (Action::Remove, Ok(Outcome::Removed), None) => panic!("{name} was there to remove"),
+            (Action::Find, Ok(Outcome::Found(_)), None) => panic!("{name} has reappeared"),
+            (Action::Remove, Ok(Outcome::Removed), None) => panic!("{name} had no value to remove"),
             (Action::Save(_), Ok(Outcome::Saved), Some(_)) => panic!("{name} was saved again"),
             (Action::Save(_), Ok(Outcome::Exists), None) => panic!("{name} exists already"),
             _ => (),
@@ -156,7 +156,7 @@ impl Clients {
         counts: &mut EventCounts,
     ) {
         let history = self.keys.get_mut(&pending.key).expect("the operation has begun");
-        let alone = history.pending_writes == 1;
+        let is_only_write = history.pending_writes == 1;
         let change = match &pending.action {
             Action::Save(value) | Action::Overwrite(value) => Some(Some(value.clone())),
             Action::Remove => Some(None),
@@ -165,7 +165,7 @@ impl Clients {
         let may_change = change.is_some();
         history.pending_writes -= u32::from(may_change);
         // The order of concurrent writes is unknown.
-        history.uncertain |= may_change && !alone;
+        history.uncertain |= may_change && !is_only_write;
         counts.count(match outcome {
             None => "abandoned",
             Some(Err(OperationError::Unknown)) => "unknown",

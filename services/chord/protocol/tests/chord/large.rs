@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     fn ring(&self) -> RingChecker<'_> {
-        RingChecker::of(self.id_space, self.replicas, self.simulator.nodes().map(|(_, node)| node))
+        RingChecker::new(self.id_space, self.replicas, self.simulator.nodes().map(|(_, node)| node))
     }
 
     fn run(&mut self, duration: Duration) {
@@ -73,7 +73,7 @@ impl Cluster {
         loop {
             let ring = self.ring();
             let problem = match ring.len() == self.up.len() {
-                true => ring.is_one().and_then(|()| ring.is_linked()).err(),
+                true => ring.is_one_ring().and_then(|()| ring.is_linked()).err(),
                 false => Some(format!("{} of {} are members", ring.len(), self.up.len())),
             };
             let Some(problem) = problem else { return };
@@ -108,8 +108,8 @@ impl Cluster {
     }
 
     fn save(&mut self, keys: &[Vec<u8>]) {
-        for some in keys.chunks(500) {
-            let requests = some.iter().map(|key| {
+        for batch in keys.chunks(500) {
+            let requests = batch.iter().map(|key| {
                 let node = *self.up.choose(&mut self.random).expect("a node is up");
                 (node, key.as_slice(), Action::Save(key.clone().into()), Mode::Recursive)
             });
@@ -125,7 +125,7 @@ impl Cluster {
 
     /// Finds every key through a random node, and checks the responsible node and the number of
     /// nodes on the path. Returns the mean number of hops.
-    fn find(&mut self, keys: &[Vec<u8>], nodes: usize) -> f64 {
+    fn find(&mut self, keys: &[Vec<u8>], max_path_nodes: usize) -> f64 {
         let mut hops = 0;
         for mode in [Mode::Iterative, Mode::Recursive] {
             let requests = keys.iter().map(|key| {
@@ -137,10 +137,10 @@ impl Cluster {
             for (key, response) in keys.iter().zip(self.execute(requests)) {
                 let completed = response.expect("a ring without faults responds");
                 let id = key_id(key, self.id_space);
-                let owner = ids.range(id..).next().or(ids.first()).expect("there is one");
+                let owner = ids.range(id..).next().or(ids.first()).expect("the ring has a node");
                 assert_eq!(completed.outcome, Outcome::Found(key.clone().into()));
                 assert_eq!(completed.owner.id, *owner);
-                assert!(completed.path.len() <= nodes, "{} nodes", completed.path.len());
+                assert!(completed.path.len() <= max_path_nodes, "{} nodes", completed.path.len());
                 hops += completed.path.len() - 1;
             }
         }
@@ -160,20 +160,20 @@ impl Cluster {
     /// Makes these nodes leave within 50 ms of each other. Returns the time until the last one has
     /// left.
     fn leave(&mut self, leaving: &[NodeId]) -> Duration {
-        // The links to a process that has ended break.
+        // The links to a process that has exited break.
         let latency = ms(1)..=ms(10);
         self.simulator.set_fault_profile(FaultProfile {
             latency,
             hint: 1.0,
             ..FaultProfile::reliable()
         });
-        let began = self.simulator.now();
+        let started = self.simulator.now();
         for node in leaving {
-            let at = began + self.random.random_range(ms(0)..=ms(50));
+            let at = started + self.random.random_range(ms(0)..=ms(50));
             self.simulator.request_at(at, *node, Request::Leave);
         }
-        let mut last = began;
-        self.simulator.run_until(began + ms(20_000), |simulator, step| {
+        let mut last = started;
+        self.simulator.run_until(started + ms(20_000), |simulator, step| {
             if step
                 .notifications
                 .iter()
@@ -186,7 +186,7 @@ impl Cluster {
         let up = |node: &&NodeId| self.simulator.is_up(**node);
         assert_eq!(leaving.iter().find(up), None, "it has not left");
         self.up.retain(|node| !leaving.contains(node));
-        last - began
+        last - started
     }
 }
 
@@ -248,7 +248,7 @@ fn joining_node_receives_several_pages_of_keys() {
     cluster.simulator.start(middle.into());
     cluster.settle(ms(10_000));
     cluster.find(&keys, 8);
-    // Until misplaced keys have moved to their owners.
+    // Wait until misplaced keys have moved to their owners.
     cluster.run(ms(30_000));
     let ring = cluster.ring();
     for key in &keys {
@@ -268,8 +268,8 @@ fn nodes_that_leave_together_lose_no_keys() {
         let mut leaving = cluster.up.clone();
         leaving.shuffle(&mut cluster.random);
         leaving.truncate(cluster.random.random_range(2..=8));
-        let latency = cluster.leave(&leaving);
-        assert!(latency < ms(2_000), "seed {seed}: {} of 8 took {latency:?}", leaving.len());
+        let duration = cluster.leave(&leaving);
+        assert!(duration < ms(2_000), "seed {seed}: {} of 8 took {duration:?}", leaving.len());
         if !cluster.up.is_empty() {
             cluster.settle(ms(30_000));
             cluster.find(&keys, 10);

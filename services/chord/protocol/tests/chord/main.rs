@@ -49,8 +49,8 @@ fn seeds(profile: &str) -> Vec<u64> {
     }
     let lines = include_str!("seeds.txt").lines().map(|line| line.split(' '));
     let regressions = lines.filter_map(|mut words| {
-        let here = words.next() == Some(profile);
-        here.then(|| words.next()?.parse().ok()).flatten()
+        let is_this_profile = words.next() == Some(profile);
+        is_this_profile.then(|| words.next()?.parse().ok()).flatten()
     });
     let count =
         FAULT_PROFILES.iter().find(|(name, _)| *name == profile).expect("the profile exists").1;

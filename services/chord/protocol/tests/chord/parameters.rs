@@ -67,14 +67,8 @@ fn churn() -> FaultProfile {
 
 /// So many messages are lost that live nodes are often suspected.
 fn lossy() -> FaultProfile {
-    let (straggling, straggler) = (0.02, ms(1_500));
-    FaultProfile {
-        loss: 0.12,
-        spike_probability: straggling,
-        max_latency: straggler,
-        pauses: None,
-        ..churn()
-    }
+    let (spike_probability, max_latency) = (0.02, ms(1_500));
+    FaultProfile { loss: 0.12, spike_probability, max_latency, pauses: None, ..churn() }
 }
 
 /// Nodes are suspended for longer than the timeout.
@@ -102,7 +96,8 @@ impl Parameters {
     /// Draws the parameters for a fault profile from the seed.
     pub(crate) fn draw(name: &str, seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x5eed);
-        let mut one_of = |some: &[u64]| *some.choose(&mut random).expect("the list is not empty");
+        let mut one_of =
+            |choices: &[u64]| *choices.choose(&mut random).expect("the list is not empty");
         let parameters = Self {
             profile: churn(),
             guarantee: Guarantee::Always,
@@ -137,7 +132,7 @@ impl Parameters {
                 ..parameters
             },
             // Little memory and few concurrent operations. Nodes neither crash nor leave. Messages
-            // are not repeated, because the repetition of a rejected save may find space.
+            // are not duplicated, because the duplicate of a rejected save may find space.
             "low-memory" => Self {
                 profile: FaultProfile { duplication: 0.0, ..churn() },
                 crashes: false,

@@ -12,7 +12,7 @@ pub(crate) struct RingChecker<'a> {
 }
 
 impl<'a> RingChecker<'a> {
-    pub(crate) fn of(
+    pub(crate) fn new(
         id_space: IdSpace,
         replicas: usize,
         nodes: impl Iterator<Item = &'a Chord>,
@@ -33,7 +33,7 @@ impl<'a> RingChecker<'a> {
         self.members.len()
     }
 
-    pub(crate) fn is_one(&self) -> Result<(), String> {
+    pub(crate) fn is_one_ring(&self) -> Result<(), String> {
         to_result(&self.invariants.one_ring())
     }
 
@@ -52,17 +52,17 @@ impl<'a> RingChecker<'a> {
     /// Whether exactly the responsible node and its successors store the key, with the same value.
     /// A node without space may lack a replica.
     pub(crate) fn is_replicated(&self, id: Id, key: &Key) -> Result<(), String> {
-        let from = self.members.range(id..).chain(self.members.range(..id));
-        let value = from.clone().find_map(|(_, node)| node.value(id, key));
+        let clockwise = self.members.range(id..).chain(self.members.range(..id));
+        let value = clockwise.clone().find_map(|(_, node)| node.value(id, key));
         let full = |at: usize, node: &Chord| {
             let view = protocol::Protocol::view(node);
             at > 0 && node.value(id, key).is_none() && 2 * view.bytes_limit <= view.bytes
         };
-        let violations = from.enumerate().find(|(at, (_, node))| {
+        let violation = clockwise.enumerate().find(|(at, (_, node))| {
             let expected = value.filter(|_| *at <= self.replicas);
             node.value(id, key) != expected && !full(*at, node)
         });
-        let Some((at, (node, chord))) = violations else { return Ok(()) };
+        let Some((at, (node, chord))) = violation else { return Ok(()) };
         let stores = if chord.value(id, key).is_some() { "stores" } else { "does not store" };
         Err(format!("n{node}, {at} after the id {id} of {}, {stores} it", key.escape_ascii()))
     }

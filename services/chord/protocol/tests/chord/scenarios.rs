@@ -174,9 +174,9 @@ fn read_key(word: &str) -> ScriptResult<(Id, Key)> {
 }
 
 fn shorten_request_ids(line: &str, request_ids: &mut Vec<String>) -> String {
-    let mut partitions = line.split('#');
-    let mut text = partitions.next().unwrap_or_default().to_owned();
-    for part in partitions {
+    let mut parts = line.split('#');
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
         let end = part.find(|after: char| !after.is_ascii_digit()).unwrap_or(part.len());
         let (request_id, rest) = part.split_at(end);
         if request_id.len() <= 6 {

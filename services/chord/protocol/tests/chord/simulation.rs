@@ -142,7 +142,7 @@ impl Simulation {
     }
 
     fn ring(&self) -> RingChecker<'_> {
-        RingChecker::of(
+        RingChecker::new(
             self.id_space,
             self.parameters.replicas,
             self.simulator.nodes().map(|(_, node)| node),
@@ -165,7 +165,7 @@ impl Simulation {
             Some(seen) => self.seen.insert(node, seen),
             None => self.seen.remove(&node),
         };
-        let state = self.ring().is_one();
+        let state = self.ring().is_one_ring();
         if Guarantee::Always <= self.parameters.guarantee {
             state.unwrap_or_else(|problem| panic!("{problem}"));
         } else if state.is_err() {
@@ -243,21 +243,22 @@ impl Simulation {
         // Members that joined a small ring must have learned of their other successors.
         let required =
             self.parameters.replicas.min(members.len() - usize::from(!members.is_empty()));
-        let knows = |node: &NodeId| {
+        let knows_successors = |node: &NodeId| {
             self.simulator.node(*node).is_some_and(|node| required <= node.successors().len())
         };
-        let early = small
+        let too_early = small
             && (self.simulator.now() < self.last_join + LEAVE_TIME
                 || !self.clients.keys().all(|key| self.is_replicated(key)));
-        if max_crashes == 0 || early || !members.iter().all(knows) {
+        if max_crashes == 0 || too_early || !members.iter().all(knows_successors) {
             return;
         }
         let count = self.random.random_range(1..=max_crashes);
         let named = members.iter().position(|member| Some(*member) == named);
         let first = named.unwrap_or_else(|| self.random.random_range(0..members.len()));
-        let together = named.is_some() || self.random.random_bool(0.7);
+        let consecutive = named.is_some() || self.random.random_bool(0.7);
         for at in 0..count {
-            let at = if together { first + at } else { self.random.random_range(0..members.len()) };
+            let at =
+                if consecutive { first + at } else { self.random.random_range(0..members.len()) };
             let node = members[at % members.len()];
             if self.up.remove(&node) {
                 self.counts.count("killed");
@@ -268,7 +269,7 @@ impl Simulation {
         }
     }
 
-    /// Partitions a random group from the other nodes, or ends the partition.
+    /// Partitions a random group from the other nodes, or heals the partition.
     fn toggle_partition(&mut self) {
         let shortest = if self.partitioned { ms(0) } else { PARTITION_TIME };
         self.partition_change_at =
@@ -384,7 +385,7 @@ impl Simulation {
         });
     }
 
-    /// Ends all faults. Checks that the ring and every key recover.
+    /// Heals all faults. Checks that the ring and every key recover.
     pub(crate) fn verify_recovery(&mut self) {
         self.simulator.heal();
         self.simulator.set_fault_profile(FaultProfile {
@@ -416,7 +417,7 @@ impl Simulation {
 
     fn has_recovered(&self) -> Result<(), String> {
         let ring = self.ring();
-        ring.is_one()?;
+        ring.is_one_ring()?;
         ring.is_ideal()?;
         let up = self.up.len() - self.leaving.len();
         if ring.len() != up {

@@ -87,24 +87,24 @@ impl TestNode {
         self.receive(from, Body::Request { request_id: RequestId(request_id), request });
     }
 
-    fn respond(&mut self, of: u64, response: PeerResponse) {
+    fn respond(&mut self, from: u64, response: PeerResponse) {
         let at = self
             .requests
             .iter()
-            .rposition(|(to, ..)| *to == peer(of))
+            .rposition(|(to, ..)| *to == peer(from))
             .expect("a request is pending");
         let (_, request_id, _) = self.requests.remove(at);
-        self.receive(of, Body::Response { request_id, response });
+        self.receive(from, Body::Response { request_id, response });
     }
 
-    /// Makes node 24 respond that it has the same keys. Returns the interval that is then ready.
+    /// Makes node 24 respond that it has the same keys. Returns the interval now served.
     fn finish_comparison(&mut self) -> Option<Interval> {
         self.requests.retain(|(.., request)| matches!(request, PeerRequest::Compare { .. }));
         self.respond(24, PeerResponse::Compared(None));
         self.node.ready()
     }
 
-    /// Waits for the timeout of all pending requests.
+    /// Times out all pending requests.
     fn time_out_all(&mut self) {
         self.now += ms(500);
         for (_, request_id, _) in std::mem::take(&mut self.requests) {
@@ -128,7 +128,7 @@ impl TestNode {
     }
 
     fn with_successors(me: u64, before: u64, successors: &[u64]) -> Self {
-        let (first, rest) = successors.split_first().expect("there is one");
+        let (first, rest) = successors.split_first().expect("there is a successor");
         let mut test = Self::start(Config::new(peer(me), BITS), &[]);
         assert!(test.node.is_member());
         test.receive_request(before, 1, PeerRequest::Notify);
@@ -169,7 +169,7 @@ fn node_starts_a_ring_after_contacts_were_silent() {
     let mut test = TestNode::start(config, &[8]);
     test.stabilize_at(seconds(9));
     test.respond(8, PeerResponse::NextHop(Some((peer(24), Reason::Responsible))));
-    // Neither the named node nor, from here on, the contact responds.
+    // From now on, neither the named node nor the contact responds.
     assert_eq!(test.requests.last().expect("a request is pending").0, peer(24));
     test.time_out_all();
     for at in [10, 11, 18] {
@@ -261,7 +261,7 @@ fn leaving_node_waits_for_writes_and_for_its_successor() {
     test.respond(24, PeerResponse::Replicated(true));
     assert_eq!(test.responses.pop(), Some(PeerResponse::Executed(Outcome::Saved)));
     test.respond(24, PeerResponse::Compared(None));
-    let left = |test: &TestNode| {
+    let has_left = |test: &TestNode| {
         test.notifications.iter().any(|notification| matches!(notification, Notification::Left))
     };
     for at in [2, 3] {
@@ -270,15 +270,15 @@ fn leaving_node_waits_for_writes_and_for_its_successor() {
             test.requests.iter().filter(|(.., it)| matches!(it, PeerRequest::Leave { .. }));
         assert_eq!(announcements.count(), 2, "{:?}", test.requests);
         test.time_out_all();
-        assert!(!left(&test), "the successor has not acknowledged");
+        assert!(!has_left(&test), "the successor has not acknowledged");
         test.stabilize_at(seconds(at));
         test.respond(24, PeerResponse::Compared(None));
     }
     test.requests.retain(|(_, _, request)| matches!(request, PeerRequest::Leave { .. }));
     test.respond(8, node_info(None));
-    assert!(!left(&test));
+    assert!(!has_left(&test));
     test.respond(24, node_info(None));
-    assert!(left(&test));
+    assert!(has_left(&test));
 }
 
 #[test]
@@ -350,7 +350,7 @@ fn node_is_not_ready_until_its_successor_accepts_it() {
 #[test]
 fn leaving_node_waits_for_a_joining_one() {
     let mut test = TestNode::member(16, 8, 24);
-    // In a ring of three, only a joining node replicates here without being a successor.
+    // In a ring of three, only a joining node replicates to this one without being a successor.
     let request = PeerRequest::Compare {
         interval: Interval::new(Id(24), Id(40)),
         fingerprint: Fingerprint::default(),
@@ -423,7 +423,7 @@ fn read_waits_for_the_replicas_of_a_write() {
 
 #[test]
 fn late_acknowledgement_of_an_earlier_write_does_not_count() {
-    // Two replicas are needed, and three are made.
+    // The write goes to three replicas, and needs two acknowledgements.
     let mut test = TestNode::with_successors(16, 8, &[24, 30, 40]);
     test.execute(8, 5, save());
     test.respond(24, PeerResponse::Replicated(true));
@@ -440,7 +440,7 @@ fn late_acknowledgement_of_an_earlier_write_does_not_count() {
 }
 
 #[test]
-fn comparison_of_changing_stores_ends() {
+fn comparison_terminates_although_the_stores_keep_changing() {
     let mut test = TestNode::member(16, 8, 24);
     test.stabilize_at(seconds(1));
     let mut rounds = 0;
@@ -473,7 +473,7 @@ fn comparison_of_changing_stores_ends() {
 #[test]
 fn departed_node_does_not_return_as_a_finger() {
     let mut test = TestNode::with_successors(16, 8, &[24, 30, 40]);
-    let left = |test: &TestNode| {
+    let is_a_finger = |test: &TestNode| {
         (0..BITS).filter_map(|it| test.node.finger(it)).any(|it| it.id == Id(100))
     };
     let fix_fingers = |test: &mut TestNode| {
@@ -492,13 +492,13 @@ fn departed_node_does_not_return_as_a_finger() {
         }
     };
     fix_fingers(&mut test);
-    assert!(left(&test), "the node has not left yet");
+    assert!(is_a_finger(&test), "the node has not left yet");
     test.receive_request(100, 7, PeerRequest::Leave { predecessor: None, successors: Vec::new() });
-    assert!(!left(&test));
+    assert!(!is_a_finger(&test));
     fix_fingers(&mut test);
-    assert!(!left(&test), "four seconds later");
+    assert!(!is_a_finger(&test), "four seconds later");
     fix_fingers(&mut test);
-    assert!(left(&test), "the id may be reused after a while");
+    assert!(is_a_finger(&test), "the id may be reused after a while");
 }
 
 /// A node with a pending request of a local caller.
@@ -651,7 +651,7 @@ fn lost_member_count_marks_the_node_as_off_the_ring() {
 }
 
 #[test]
-fn iterative_lookup_ends_at_the_hop_limit() {
+fn iterative_lookup_stops_at_the_hop_limit() {
     let mut test = with_distant_lookup();
     let mut hops = 0;
     let mut at = 24;
@@ -669,7 +669,7 @@ fn iterative_lookup_ends_at_the_hop_limit() {
 }
 
 #[test]
-fn recursive_lookup_ends_at_the_hop_limit() {
+fn recursive_lookup_stops_at_the_hop_limit() {
     for (hops, forwarded) in [(HOPS_LIMIT - 1, true), (HOPS_LIMIT, false)] {
         let mut test = TestNode::member(16, 8, 24);
         let hop = |id: usize| Hop {

@@ -19,7 +19,7 @@ pub(super) fn run(
 ) -> Result<ExitCode> {
     let bug = workload.bugs.iter().find(|bug| bug.name == name);
     let bug = bug.context("there is no such bug")?;
-    // A seed repeats one simulation. Without it, many are searched for a short counterexample.
+    // A seed repeats one simulation. Without one, many seeds are tried for a short counterexample.
     let (first, limit) = seed.map_or((0, u64::MAX), |seed| (seed, 1));
     let Some(counterexample) = fault_test::find(workload, bug.run, first, limit) else {
         match seed {

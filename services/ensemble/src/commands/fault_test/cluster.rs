@@ -36,7 +36,7 @@ const OPERATION_TIMEOUT: f64 = 1.0;
 const COMPOSE: &str = "compose.yaml";
 const PORTS: Range<u16> = 22_000..32_000;
 /// The number of ports for one run.
-const BLOCK: u16 = 200;
+const BLOCK_SIZE: u16 = 200;
 
 /// The data directories of each service.
 pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
@@ -44,12 +44,12 @@ pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
 /// Starts a system on free ports in an empty directory, runs `work` with it, and stops it.
 pub(super) async fn with_topology<T>(
     system: &str,
-    home: &Path,
+    project: &Path,
     context: &Context,
     work: impl AsyncFnOnce(&Context, Volumes) -> Result<T>,
 ) -> Result<T> {
     let (_claim, ports) = claim_ports()?;
-    let context = prepare(home, context, ports)?;
+    let context = prepare(project, context, ports)?;
     let (topology, directory) = (context.topology()?, context.directory()?);
     let selection = Selection { profiles: vec![system.to_owned()], ..Selection::default() };
     let mut plan = topology.plan(&selection, &context.environment)?;
@@ -73,26 +73,26 @@ pub(super) async fn with_topology<T>(
         background: true,
         started,
     };
-    let (stop, stops) = mpsc::channel(1);
+    let (stop, stop_requests) = mpsc::channel(1);
     let work = async {
         let healthy = wait_until_healthy(started, DEFAULT_TIMEOUT_S, || directory.read());
         let result = match healthy.await {
             Ok(_) => work(&context, volumes).await,
             Err(error) => Err(error),
         };
-        // All services may have ended already.
+        // All services may have exited already.
         let _ = stop.send(()).await;
         result
     };
-    let (stopped, result) = tokio::join!(supervisor.run(stops), work);
+    let (stopped, result) = tokio::join!(supervisor.run(stop_requests), work);
     let result = result?;
     stopped?;
     Ok(result)
 }
 
-/// Writes the topology to an empty directory, and gives it these ports.
-fn prepare(home: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> Result<Context> {
-    let (file, palette) = (Some(home.join(COMPOSE)), context.palette);
+/// Writes the topology to an empty directory, and assigns `ports` to its services.
+fn prepare(project: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> Result<Context> {
+    let (file, palette) = (Some(project.join(COMPOSE)), context.palette);
     let mut environment = context.environment.clone();
     let compose = embedded::text(COMPOSE).unwrap_or_default();
     for (variable, port) in port_variables(compose).into_iter().zip(ports) {
@@ -107,12 +107,13 @@ fn prepare(home: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> 
     ensure!(
         context.directory()?.holder()?.is_none(),
         "another test is running in {}; choose another directory with --output",
-        home.display()
+        project.display()
     );
-    if home.exists() {
-        fs::remove_dir_all(home).with_context(|| format!("cannot empty {}", home.display()))?;
+    if project.exists() {
+        fs::remove_dir_all(project)
+            .with_context(|| format!("cannot empty {}", project.display()))?;
     }
-    embedded::write(home)?;
+    embedded::write(project)?;
     Ok(context)
 }
 
@@ -131,10 +132,10 @@ fn port_variables(compose: &str) -> BTreeSet<&str> {
 /// its first port reserves the block against other runs.
 fn claim_ports() -> Result<(TcpListener, impl Iterator<Item = u16>)> {
     let listen = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
-    let claimed = PORTS.step_by(BLOCK.into()).find_map(|first| Some((listen(first)?, first)));
+    let claimed = PORTS.step_by(BLOCK_SIZE.into()).find_map(|first| Some((listen(first)?, first)));
     let (claim, first) =
         claimed.with_context(|| format!("the ports {PORTS:?} are in use; stop other tests"))?;
-    Ok((claim, (first + 1..first + BLOCK).filter(move |port| listen(*port).is_some())))
+    Ok((claim, (first + 1..first + BLOCK_SIZE).filter(move |port| listen(*port).is_some())))
 }
 
 /// The processes of a running topology.
@@ -165,7 +166,7 @@ impl Processes {
         let connector = self.terminal.connector();
         for Node { service, address, .. } in self.terminal.nodes(role) {
             // A process in a container receives no signals, so it has to inject the fault itself.
-            let is_remote = !kinds.is_empty() && self.process(&service).is_none();
+            let is_remote = !kinds.is_empty() && self.pid(&service).is_none();
             let accepted = match is_remote || kinds.iter().any(|kind| kind.is_network_fault()) {
                 true => Injection::Heal.inject(connector, &address).await,
                 false => match connector.connect(&address, CONNECT_TIMEOUT).await {
@@ -184,7 +185,7 @@ impl Processes {
     }
 
     /// The id of a process that `ensemble up` has started.
-    fn process(&self, service: &str) -> Option<u32> {
+    fn pid(&self, service: &str) -> Option<u32> {
         self.directory.running().ok().flatten()?.service(service)?.pid
     }
 }
@@ -195,7 +196,7 @@ impl Cluster for Processes {
     }
 
     fn signal(&self, service: &str, signal: Signal) -> bool {
-        self.process(service).is_some_and(|pid| send_signal(pid, signal).is_ok())
+        self.pid(service).is_some_and(|pid| send_signal(pid, signal).is_ok())
     }
 
     fn wipe(&self, service: &str) -> Work {

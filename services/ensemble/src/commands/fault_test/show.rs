@@ -14,7 +14,7 @@ use crate::terminal::time::short;
 /// Shows the progress on standard error.
 pub(super) struct ProgressDisplay {
     started: Instant,
-    length: Duration,
+    duration: Duration,
     is_terminal: bool,
     /// Whether the last line shows the number of operations.
     has_status: Cell<bool>,
@@ -22,10 +22,10 @@ pub(super) struct ProgressDisplay {
 
 impl ProgressDisplay {
     pub(super) fn new(options: &Options) -> Self {
-        let (seed, length) = (options.seed, options.length);
-        eprintln!("ensemble: {} clients run for {}; seed {seed}", options.clients, short(length));
+        let (seed, duration) = (options.seed, options.length);
+        eprintln!("ensemble: {} clients run for {}; seed {seed}", options.clients, short(duration));
         let is_terminal = io::stderr().is_terminal();
-        Self { started: Instant::now(), length, is_terminal, has_status: Cell::new(false) }
+        Self { started: Instant::now(), duration, is_terminal, has_status: Cell::new(false) }
     }
 
     pub(super) fn show(&self, progress: Progress) {
@@ -33,8 +33,8 @@ impl ProgressDisplay {
         let text = match progress {
             Progress::Operations(operations) => {
                 if self.is_terminal {
-                    let (now, all) = (now.as_secs(), self.length.as_secs());
-                    eprint!("\r\x1b[K{now} of {all} s, {operations} operations");
+                    let (now, total) = (now.as_secs(), self.duration.as_secs());
+                    eprint!("\r\x1b[K{now} of {total} s, {operations} operations");
                     self.has_status.set(true);
                 }
                 return;
@@ -51,7 +51,7 @@ impl ProgressDisplay {
         eprintln!("{:7.1} s  {text}", now.as_secs_f64());
     }
 
-    /// Removes the number of operations.
+    /// Erases the status line with the number of operations.
     pub(super) fn clear(&self) {
         if self.has_status.replace(false) {
             eprint!("\r\x1b[K");

@@ -26,14 +26,14 @@ use crate::terminal::palette::Palette;
 
 /// The deadline of a request, unless the user sets another.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The most bytes of a file argument. It exceeds every system's own limit, and ends endless input.
+/// The maximum size of a file argument in bytes. Exceeds every system's own limit.
 const FILE_LIMIT: u64 = 64 << 20;
 /// The exit code of shells after Ctrl-C.
 pub(super) const INTERRUPTED: u8 = 130;
 const COMMON_OPTIONS: &str = "Shared options (a command rejects those that it does not use)";
 
 // Not a doc comment, which clap would show as the help of each system.
-// Each command declares in its `Usage` which of them it uses.
+// Each command declares in its `Usage` which of these options it uses.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = COMMON_OPTIONS)]
 pub(super) struct Options {
@@ -61,10 +61,11 @@ impl Options {
     /// Returns an option that is set although the command does not use it, and the reason.
     pub(super) fn ignored(&self, usage: Usage) -> Option<(&'static str, &'static str)> {
         let Self { endpoints, timeout, certs, json, value, escaped } = self;
-        let named = !endpoints.is_empty();
-        let uses_tls = usage.certs == Certs::Always || usage.certs == Certs::ToFindNodes && !named;
+        let has_nodes = !endpoints.is_empty();
+        let uses_tls =
+            usage.certs == Certs::Always || usage.certs == Certs::ToFindNodes && !has_nodes;
         let options = [
-            ("--endpoints", named && !usage.endpoints, "has its own address, or needs none"),
+            ("--endpoints", has_nodes && !usage.endpoints, "has its own address, or needs none"),
             ("--timeout", timeout.is_some() && !usage.timeout, "has no deadline to set"),
             ("--certs", certs.is_some() && !uses_tls, "uses no TLS"),
             ("--json", *json && !usage.json, "prints nothing as JSON"),
@@ -92,7 +93,7 @@ pub(crate) struct Terminal {
     state: Option<State>,
     /// The nodes that `ensemble up SYSTEM` would start, with their roles.
     planned: Vec<(&'static str, Node)>,
-    /// The environment of the user, over that of these nodes.
+    /// The environment of the planned nodes, overridden by the user's.
     settings: BTreeMap<String, String>,
     system: String,
     connector: Connector,
@@ -118,9 +119,9 @@ impl Terminal {
         let plan = context.topology().and_then(|it| it.preview(&selection, &context.environment));
         let units = plan.map(|plan| plan.units).unwrap_or_default();
         let planned_settings = units.iter().flat_map(|unit| unit.environment.clone());
-        let own = context.environment.iter();
-        let own = own.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let settings = planned_settings.chain(own).collect();
+        let user_settings = context.environment.iter();
+        let user_settings = user_settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let settings = planned_settings.chain(user_settings).collect();
         let planned = units.iter().map(|unit| {
             let id = unit.id().unwrap_or(&unit.service).to_owned();
             let (service, address) = (unit.service.clone(), unit.address.to_string());
@@ -140,7 +141,7 @@ impl Terminal {
         })
     }
 
-    /// Provides them for something else than a command, with this deadline for requests in seconds.
+    /// Creates a terminal with default options, and a request deadline of `timeout` seconds.
     pub(crate) fn with_timeout(timeout: f64, system: &str, context: &Context) -> Result<Self> {
         Self::new(&Options { timeout: Some(timeout), ..Options::default() }, system, context)
     }
@@ -233,10 +234,10 @@ impl Frontend for Terminal {
         let mut signals = StopSignals::listen()?.with_hang_up()?;
         let program = Program::start(words, variables)?;
         if let Some(pid) = program.pid() {
-            // The program decides what it does then. The terminal sends it Ctrl-C itself.
+            // Forwards every stop signal except Ctrl-C, which the terminal sends directly.
             tokio::spawn(async move {
                 while signals.next().await == StopSignal::Interrupt {}
-                // It may have just ended.
+                // The program may have just exited.
                 let _ = send_signal(pid, Signal::Terminate);
             });
         }
@@ -316,7 +317,7 @@ impl Printer {
                 None => return Ok(0),
                 Some(Output::Response(response)) => {
                     let printed = self.print(&response, terminal.is_shell);
-                    // After `| head`, the command ends what it has started, as after Ctrl-C.
+                    // After `| head`, the command cleans up as it does after Ctrl-C.
                     if printed.is_err() && running.interrupt() {
                         let _ =
                             tokio::time::timeout(terminal.deadline(), running.all(|_| true)).await;

@@ -23,12 +23,12 @@ pub(super) async fn run(
     let mut terminal = Arc::new(terminal.in_shell());
     let (mut prompt, mut code) = (definition.get_name().to_owned(), 0);
     let reader = LineReader::new(history_file)?;
-    // Ctrl-C aborts a script. A person uses it to end a command, or to leave.
+    // Ctrl-C aborts a script. Interactively, it cancels a command or exits the shell.
     let is_script = !reader.is_interactive();
     loop {
         let line = tokio::select! {
             line = reader.read(&prompt) => line?,
-            // After the first command, Ctrl-C no longer ends the process automatically.
+            // After the first command, Ctrl-C no longer kills the process automatically.
             _ = tokio::signal::ctrl_c(), if is_script => return Ok(INTERRUPTED),
         };
         let Some(line) = line else { return Ok(code) };
@@ -57,11 +57,11 @@ pub(super) async fn run(
             }
             _ => (),
         }
-        let ended = match definition.clone().try_get_matches_from(&words) {
+        let exit_code = match definition.clone().try_get_matches_from(&words) {
             Ok(arguments) => options.output(true).run(commands, &arguments, &terminal).await?,
             Err(error) => error.print().map(|()| error.exit_code() as u8)?,
         };
-        match ended {
+        match exit_code {
             0 => (),
             INTERRUPTED if is_script => return Ok(INTERRUPTED),
             _ => code = 1,

@@ -22,7 +22,7 @@ struct Word {
     has_open_quote: bool,
 }
 
-/// Returns the arguments that a line gives to one of the commands of `definition`, which is built.
+/// Splits a line into arguments for `definition`, on which `build` must have been called.
 pub(super) fn split_line(definition: &Command, line: &str) -> Result<Vec<String>> {
     let mut words = words(line).into_iter().peekable();
     let typed = |word: &Word| &line[word.range.clone()];
@@ -70,7 +70,7 @@ fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
         return options.find(|option| option.get_long() == Some(name));
     }
     let mut letters = word.strip_prefix('-')?.chars();
-    // A word such as `-dash` is no option.
+    // A word such as `-dash` is not an option.
     let short = letters.next().filter(|_| !letters.as_str().starts_with(char::is_alphabetic))?;
     options.find(|option| option.get_short() == Some(short))
 }

@@ -33,15 +33,15 @@ pub(crate) async fn run(
     directory: &StateDirectory,
     mut selection: Selection,
 ) -> Result<ExitCode> {
-    let state = running(directory).await?;
-    let own_certs = state.client_certs.as_deref().and_then(Path::parent);
+    let state = wait_for_state(directory).await?;
+    let running_certs = state.client_certs.as_deref().and_then(Path::parent);
     ensure!(
         arguments.host == state.host
-            && (selection.certs.is_none() || selection.certs.as_deref() == own_certs),
+            && (selection.certs.is_none() || selection.certs.as_deref() == running_certs),
         "the running topology uses another --host or other certificates; stop it first with \
          `ensemble down`"
     );
-    selection.certs = own_certs.map(Path::to_owned);
+    selection.certs = running_certs.map(Path::to_owned);
     let mut plan = super::plan(topology, &selection, context)?;
     let runs = |name: &str| state.service(name).is_some_and(|known| !known.state.is_over());
     let running: Vec<_> = plan.units.extract_if(.., |unit| runs(&unit.service)).collect();
@@ -51,7 +51,7 @@ pub(crate) async fn run(
         writeln!(io::stdout(), "{profiles} is already running; see `ensemble ps`")?;
         return Ok(ExitCode::SUCCESS);
     }
-    preflight::check(&plan, own_certs, Duration::ZERO).await?;
+    preflight::check(&plan, running_certs, Duration::ZERO).await?;
     let names = plan.units.iter().map(|unit| unit.service.clone()).collect();
     let signals = stop_signals()?;
     let request = Request::Add { profiles: plan.profiles, units: plan.units };
@@ -83,7 +83,7 @@ async fn check_settings(
 }
 
 /// Waits for the state of a supervisor that may have just started.
-async fn running(directory: &StateDirectory) -> Result<State> {
+async fn wait_for_state(directory: &StateDirectory) -> Result<State> {
     let started = Instant::now();
     loop {
         if let Some(state) = directory.running()? {
@@ -106,7 +106,7 @@ struct AddedServices<'a> {
 }
 
 impl AddedServices<'_> {
-    /// Returns the state of the services, or `None` if the supervisor has ended.
+    /// Returns the state of the services, or `None` if the supervisor has exited.
     fn state(&self) -> Result<Option<State>> {
         Ok(self.directory.running()?.map(|state| state.only(&self.names)))
     }
@@ -123,13 +123,13 @@ impl AddedServices<'_> {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Shows the logs until the services have ended. Ctrl-C stops them.
+    /// Shows the logs until the services have exited. Ctrl-C stops them.
     async fn follow(&self, mut signals: StopSignals) -> Result<ExitCode> {
         let palette = self.context.palette;
         let mut logs = logs::open(self.directory, &self.names)?;
         for log in &mut logs {
             // Skips the lines of earlier processes.
-            log.unread()?;
+            log.read_new()?;
         }
         let mut is_summary_shown = false;
         loop {
@@ -140,7 +140,7 @@ impl AddedServices<'_> {
                 () = sleep(POLL_INTERVAL) => (),
             }
             for log in &mut logs {
-                logs::show(log.labelled()?, false, palette)?;
+                logs::show(log.read_new_labelled()?, false, palette)?;
             }
             let Some(state) = self.state()? else {
                 eprintln!("ensemble: the topology has stopped, including these services");

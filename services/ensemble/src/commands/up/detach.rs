@@ -32,7 +32,7 @@ pub(crate) async fn run(
     let log = directory.log(SUPERVISOR_NAME);
     drop(LogFile::open(log.clone())?);
     let output = OpenOptions::new().append(true).open(&log)?;
-    let before = output.metadata()?.len();
+    let log_offset = output.metadata()?.len();
     let mut command = Command::new(std::env::current_exe()?);
     platform::detach_from_terminal(command.as_std_mut());
     let mut child = command
@@ -46,10 +46,10 @@ pub(crate) async fn run(
     let state = || {
         if let Some(status) = child.try_wait()? {
             let log = fs::read(&log).unwrap_or_default();
-            let printed = log.get(usize::try_from(before)?..).unwrap_or_default();
+            let printed = log.get(usize::try_from(log_offset)?..).unwrap_or_default();
             bail!(reason(&String::from_utf8_lossy(printed)).unwrap_or_else(|| status.to_string()));
         }
-        // It may be that of the last supervisor.
+        // The state file may be from the previous supervisor.
         let state = directory.read()?.filter(|state| Some(state.pid) == child.id());
         let is_late = started.elapsed() >= Duration::from_secs(arguments.timeout);
         ensure!(state.is_some() || !is_late, "the supervisor did not start; see {}", log.display());
@@ -61,8 +61,8 @@ pub(crate) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits until all services are healthy, for at most so many seconds. `state` returns `None` until
-/// there is one.
+/// Waits until all services are healthy, for at most `seconds` after `started`. `state` returns
+/// `None` until the supervisor has written its state.
 pub(crate) async fn wait_until_healthy(
     started: Instant,
     seconds: u64,

@@ -46,8 +46,8 @@ fn console_and_roles_get_each_others_addresses() {
     let plan = repository_topology(&caller).plan(&profiles(&["*"]), &caller).expect("a plan");
     let console = plan.units.iter().find(|unit| unit.role.name == "console").expect("it runs");
     let observed: BTreeSet<_> = names(&console.environment["CONSOLE_NODES"]).into_iter().collect();
-    let place = |unit: &Unit| format!("{}={}", unit.service, unit.address);
-    assert_eq!(observed, nodes(&plan).into_iter().map(place).collect());
+    let entry = |unit: &Unit| format!("{}={}", unit.service, unit.address);
+    assert_eq!(observed, nodes(&plan).into_iter().map(entry).collect());
     let traces = console.environment["CONSOLE_TRACES"].clone();
     for unit in nodes(&plan) {
         let variable = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT";
@@ -286,7 +286,7 @@ fn unknown_role_error_names_the_service() {
 }
 
 /// Creates services with dependencies, such as `a: [b, c]`.
-fn waiting(graph: &[(&str, &[&str])]) -> Topology {
+fn with_dependencies(graph: &[(&str, &[&str])]) -> Topology {
     let mut text = "services:\n".to_owned();
     for (name, after) in graph {
         let variables = "OVERLAY_ID: A, OVERLAY_ADDRESSES: 'A=127.0.0.1:1', OVERLAY_CONFIG: /tmp";
@@ -307,20 +307,20 @@ fn order(topology: &Topology) -> Result<Vec<&str>> {
 #[test]
 fn services_follow_their_dependencies() {
     let topology =
-        waiting(&[("a", &["c", "b"]), ("b", &["d"]), ("c", &[]), ("d", &[]), ("e", &[])]);
-    assert_eq!(order(&topology).expect("no circle"), ["c", "d", "e", "b", "a"]);
+        with_dependencies(&[("a", &["c", "b"]), ("b", &["d"]), ("c", &[]), ("d", &[]), ("e", &[])]);
+    assert_eq!(order(&topology).expect("no cycle"), ["c", "d", "e", "b", "a"]);
 }
 
 #[test]
 fn dependency_cycle_is_rejected() {
-    let topology = waiting(&[("a", &["b"]), ("b", &["c"]), ("c", &["a"]), ("d", &[])]);
-    let error = order(&topology).expect_err("a circle").to_string();
+    let topology = with_dependencies(&[("a", &["b"]), ("b", &["c"]), ("c", &["a"]), ("d", &[])]);
+    let error = order(&topology).expect_err("a cycle").to_string();
     assert_eq!(error, "compose.yaml: depends_on has a cycle: a, b, c");
 }
 
 #[test]
 fn missing_dependency_is_rejected() {
-    let topology = waiting(&[("a", &["nobody"])]);
+    let topology = with_dependencies(&[("a", &["nobody"])]);
     let error = order(&topology).expect_err("nobody").to_string();
     assert_eq!(error, "compose.yaml: service a depends on nobody, which is not in its profile");
 }

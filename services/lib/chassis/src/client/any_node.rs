@@ -23,7 +23,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// Sends a request once, and stores the response.
-type Sending<'a> = dyn Fn(Channel, Duration) -> Boxed<'a, Result<(), Status>> + Sync + 'a;
+type SendFn<'a> = dyn Fn(Channel, Duration) -> Boxed<'a, Result<(), Status>> + Sync + 'a;
 
 /// Sends requests to any of several equivalent nodes. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -102,8 +102,8 @@ impl AnyNode {
         F: Future<Output = Result<Response<A>, Status>> + Send,
     {
         let response = Mutex::new(None);
-        let send = |channel, left| -> Boxed<'_, Result<(), Status>> {
-            let sending = send(channel, left);
+        let send = |channel, remaining| -> Boxed<'_, Result<(), Status>> {
+            let sending = send(channel, remaining);
             let response = &response;
             Box::pin(async move {
                 *response.lock().expect("not poisoned") = Some(sending.await?.into_inner());
@@ -115,21 +115,21 @@ impl AnyNode {
         Ok(response.expect("the last attempt has succeeded"))
     }
 
-    /// Boxed and without the type of the response, so that it is compiled once and not for each
-    /// request of each system.
-    fn retry<'a>(&'a self, send: &'a Sending<'a>) -> Boxed<'a, Result<(), CallError>> {
+    /// The retry loop. It is boxed and not generic over the response, so that it is compiled once
+    /// and not for each request of each system.
+    fn retry<'a>(&'a self, send: &'a SendFn<'a>) -> Boxed<'a, Result<(), CallError>> {
         Box::pin(async move {
-            let end = Instant::now() + self.deadline;
+            let expires_at = Instant::now() + self.deadline;
             let (mut problem, mut attempts) = ("the deadline is too short".to_owned(), 0);
             // An error from a node is more informative than the timeouts of the others.
             let (mut backoff, mut rejection) = (BACKOFF, None);
             loop {
-                let left = end.saturating_duration_since(Instant::now());
-                if left.is_zero() {
+                let remaining = expires_at.saturating_duration_since(Instant::now());
+                if remaining.is_zero() {
                     return Err(CallError::Unreachable(rejection.unwrap_or(problem)));
                 }
                 let node = self.connection.lock().expect("not poisoned").node;
-                match self.attempt(node, left, send).await {
+                match self.attempt(node, remaining, send).await {
                     Err(CallError::Unreachable(cause)) => problem = cause,
                     Err(CallError::Rejected(status)) if status.code() == Code::Unavailable => {
                         rejection = Some(format!("{}: {}", self.addresses[node], reason(&status)));
@@ -139,8 +139,8 @@ impl AnyNode {
                 self.fail_over(node);
                 attempts += 1;
                 if attempts % self.addresses.len() == 0 {
-                    let left = end.saturating_duration_since(Instant::now());
-                    tokio::time::sleep(backoff.next_delay().min(left)).await;
+                    let remaining = expires_at.saturating_duration_since(Instant::now());
+                    tokio::time::sleep(backoff.next_delay().min(remaining)).await;
                 }
             }
         })
@@ -149,15 +149,16 @@ impl AnyNode {
     async fn attempt(
         &self,
         node: usize,
-        left: Duration,
-        send: &Sending<'_>,
+        remaining: Duration,
+        send: &SendFn<'_>,
     ) -> Result<(), CallError> {
         let address = &self.addresses[node % self.addresses.len()];
         let open = self.connection.lock().expect("not poisoned").channel.clone();
         let channel = match open {
             Some(channel) => channel,
             None => {
-                let connected = self.connector.connect(address, left.min(CONNECT_TIMEOUT)).await;
+                let connected =
+                    self.connector.connect(address, remaining.min(CONNECT_TIMEOUT)).await;
                 let channel =
                     connected.map_err(|cause| CallError::Unreachable(cause.to_string()))?;
                 let mut connection = self.connection.lock().expect("not poisoned");
@@ -167,14 +168,14 @@ impl AnyNode {
                 channel
             }
         };
-        match tokio::time::timeout(left, send(channel, left)).await {
+        match tokio::time::timeout(remaining, send(channel, remaining)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(status)) if transport_error(&status).is_some() => {
                 Err(CallError::Unreachable(format!("{address}: {}", reason(&status))))
             }
             Ok(Err(status)) => Err(CallError::Rejected(status)),
             Err(_) => {
-                Err(CallError::Unreachable(format!("{address}: no response within {left:?}")))
+                Err(CallError::Unreachable(format!("{address}: no response within {remaining:?}")))
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::process::random::seed;
 pub struct Backoff {
     min: Duration,
     max: Duration,
-    /// The bound of the previous delay, unless there was none since the last reset.
+    /// The bound of the previous delay. `None` before the first delay and after a reset.
     bound: Option<Duration>,
 }
 

@@ -37,7 +37,7 @@ use crate::telemetry::span;
 
 /// HTTP/2 flow control window of a stream, in bytes.
 const WINDOW: u32 = 1 << 20;
-/// A connection with open calls is checked after this time without data.
+/// A connection with open calls is pinged after this time without data.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of one connection attempt of a lazy channel.
 const LAZY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +62,8 @@ impl Connector {
         Self { tls, names: Arc::default(), first_address: 0 }
     }
 
-    /// Begins with another address of a name, because another node may listen at the first one.
+    /// Returns a connector that tries a name's addresses from this index on, because the wrong node
+    /// may listen at the first address.
     pub(crate) fn starting_at(&self, first_address: usize) -> Self {
         Self { first_address, ..self.clone() }
     }
@@ -117,8 +118,8 @@ impl Connector {
         }
     }
 
-    /// Every crate that awaits an `async fn` compiles its body again. This one is boxed, because it
-    /// contains all of HTTP/2, and the console contains a dozen clients.
+    /// Every crate that awaits an `async fn` compiles its body again. This future is boxed, because
+    /// it contains all of HTTP/2, and the console contains a dozen clients.
     fn open(&self, endpoint: Endpoint) -> Connecting {
         let connector = self.clone();
         Box::pin(async move { endpoint.connect_with_connector(connector).await })
@@ -132,10 +133,10 @@ impl Connector {
     ///
     /// `url` is malformed, or needs certificates that this process does not have.
     pub fn connect_lazily(&self, url: &str, deadline: Duration) -> anyhow::Result<Channel> {
-        let (by_tls, address) = address_of(url)?;
-        let tls = self.tls.clone().filter(|_| by_tls);
+        let (uses_tls, address) = address_of(url)?;
+        let tls = self.tls.clone().filter(|_| uses_tls);
         anyhow::ensure!(
-            tls.is_some() || !by_tls,
+            tls.is_some() || !uses_tls,
             "{url}: mutual TLS needs certificates; set ENSEMBLE_TLS_DIR, or use http://HOST:PORT"
         );
         let connect_timeout = deadline.min(LAZY_CONNECT_TIMEOUT);

@@ -25,8 +25,8 @@ pub enum Status {
     NotServing,
 }
 
-/// Checks the process at `address`, or one of its services if `service` is not empty. For
-/// [`READINESS`], a server that is not ours is checked as a whole.
+/// Checks the process at `address`, or one of its services if `service` is not empty. If a server
+/// does not know [`READINESS`], its overall health is checked instead.
 ///
 /// # Errors
 ///

@@ -19,10 +19,10 @@ use crate::{InboxReceiver, InjectedFaults};
 const BATCH_LIMIT: usize = 256;
 /// If a timer is overdue by more than this, messages that have arrived are processed first.
 const OVERDUE_THRESHOLD: Duration = Duration::from_millis(5);
-/// How often other tasks run meanwhile, so that these messages reach the inbox: each one passes
-/// through a connection, a stream and a link.
+/// How often the driver yields before an overdue timer, so that messages reach the inbox: each
+/// passes through a connection, a stream and a link.
 const YIELDS: usize = 3;
-/// Messages held back by an injected delay. Further ones are dropped.
+/// The most messages that an injected delay holds back. Further ones are dropped.
 const DELAYED_LIMIT: usize = 65_536;
 
 /// Performs the effects of a protocol for a role.
@@ -40,7 +40,7 @@ pub trait EffectHandler<P: Protocol> {
     ///
     /// # Errors
     ///
-    /// An error ends the process, because a protocol must not continue without its records.
+    /// An error stops the process, because a protocol must not continue without its records.
     fn persist(&mut self, records: Vec<P::Record>) -> impl Future<Output = anyhow::Result<()>>;
 
     /// Sends a message to a peer. Delivery is not guaranteed.
@@ -157,8 +157,8 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
 
     /// Processes delayed messages and timers that are due. The clock is read again for each timer,
     /// so that a timer with a zero delay fires before the effects of this batch are performed. The
-    /// number is limited, so that a protocol that always arms such a timer cannot block its own
-    /// effects.
+    /// number of timers is limited, so that a protocol that always arms such a timer cannot block
+    /// its own effects.
     fn fire_timers(&mut self) {
         let now = Instant::now();
         while let Some(entry) = self.delayed.first_entry().filter(|entry| entry.key().0 <= now) {
@@ -180,14 +180,14 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
             return;
         }
         let now = Instant::now();
-        let since = now - self.started;
+        let elapsed = now - self.started;
         if self.trace {
-            trace!(target: "protocol", "{}", trace_line::input(since, self.node, &input));
+            trace!(target: "protocol", "{}", trace_line::input(elapsed, self.node, &input));
         }
-        self.protocol.step(since, input, &mut self.out);
+        self.protocol.step(elapsed, input, &mut self.out);
         for effect in self.out.drain() {
             if self.trace {
-                trace!(target: "protocol", "{}", trace_line::effect(since, self.node, &effect));
+                trace!(target: "protocol", "{}", trace_line::effect(elapsed, self.node, &effect));
             }
             match effect {
                 Effect::Arm(timer, after) => self.timers.arm(timer, now + after),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failed_sync_ends_the_driver_without_notifications() {
+    async fn failed_sync_stops_the_driver_without_notifications() {
         assert_eq!(run_batch((1..=3).map(Request::Persist), true).await, []);
     }
 
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn late_timer_fires_after_the_messages_that_wait() {
+    async fn overdue_timer_fires_after_queued_messages() {
         let (inbox, receiver) = Inbox::new();
         assert!(inbox.put(Input::Request(Request::FlushLater)).await);
         tokio::spawn(async move {
@@ -409,7 +409,7 @@ mod tests {
             while Instant::now() < late {
                 std::hint::spin_loop();
             }
-            // Like a connection, this task continues after the runtime has looked for events.
+            // Like a connection, this task continues after the runtime has polled for I/O.
             tokio::task::yield_now().await;
             inbox.put(Input::Request(Request::Persist(1))).await;
         });

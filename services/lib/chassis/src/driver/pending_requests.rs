@@ -123,12 +123,12 @@ mod tests {
         (Arc::new(PendingRequests::new(inbox, Request::Forget)), receiver)
     }
 
-    async fn soon<T>(future: impl Future<Output = T>) -> T {
+    async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
         tokio::time::timeout(Duration::from_secs(60), future).await.expect("in time")
     }
 
     async fn next(receiver: &mut InboxReceiver<Stub>) -> Option<Request> {
-        let item = soon(receiver.0.recv()).await;
+        let item = with_timeout(receiver.0.recv()).await;
         let Some(Item::Input(Input::Request(request))) = item else { return None };
         Some(request)
     }
@@ -137,9 +137,9 @@ mod tests {
     fn call(pending: &Arc<PendingRequests<Stub, RequestId>>) -> JoinHandle<()> {
         let pending = pending.clone();
         tokio::spawn(async move {
-            let mut own = None;
-            let outcome = pending.call(|request_id| Request::Echo(*own.insert(request_id)));
-            assert_eq!(soon(outcome).await, own);
+            let mut sent_id = None;
+            let outcome = pending.call(|request_id| Request::Echo(*sent_id.insert(request_id)));
+            assert_eq!(with_timeout(outcome).await, sent_id);
         })
     }
 
@@ -175,7 +175,7 @@ mod tests {
     async fn call_returns_none_after_the_protocol_ended() {
         let (pending, receiver) = set_up();
         drop(receiver);
-        assert_eq!(soon(pending.call(Request::Echo)).await, None);
+        assert_eq!(with_timeout(pending.call(Request::Echo)).await, None);
         assert!(pending.waiting().is_empty());
     }
 }

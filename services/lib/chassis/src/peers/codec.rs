@@ -11,8 +11,8 @@ use super::MESSAGE_LIMIT;
 /// Deeper messages are rejected before they exhaust the stack.
 const DEPTH_LIMIT: usize = 32;
 /// Most messages fit into a buffer of this size.
-const USUAL_LENGTH: usize = 256;
-/// Begins a message with fingerprints. MessagePack never uses this byte.
+const INITIAL_CAPACITY: usize = 256;
+/// The first byte of a message that carries fingerprints. MessagePack never uses this byte.
 const FINGERPRINTS: u8 = 0xC1;
 
 pub(super) fn encode_fingerprints(fingerprints: &[u64]) -> Bytes {
@@ -27,7 +27,7 @@ pub(super) fn decode_fingerprints(message: &[u8]) -> Option<Vec<u64>> {
 
 /// Returns `None` if the message is too long.
 pub(super) fn encode<M: Serialize>(message: &M) -> Option<Bytes> {
-    let mut buffer = BytesMut::with_capacity(USUAL_LENGTH).writer();
+    let mut buffer = BytesMut::with_capacity(INITIAL_CAPACITY).writer();
     let mut serializer = rmp_serde::Serializer::new(&mut buffer).with_struct_map();
     message.serialize(&mut serializer).expect("messages have a length and can be encoded");
     let bytes = buffer.into_inner().freeze();

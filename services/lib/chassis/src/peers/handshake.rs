@@ -13,14 +13,14 @@ use tracing::warn;
 
 use super::link::PeerLink;
 use super::{
-    Identity, OTHER_IDENTITY, OTHER_INSTALLATION, OTHER_NODE, Peer, Peers, attach, read_handshake,
-    rejection,
+    Identity, OTHER_IDENTITY, OTHER_INSTALLATION, OTHER_NODE, Peer, Peers, attach_handshake,
+    read_handshake, rejection,
 };
 
 /// A node that does not respond for this long loses its id to a new process.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 5_000 } else { 1_500 });
 /// How many rejections are remembered, so that each is logged once.
-const REPORTS_LIMIT: usize = 64;
+const LOGGED_REJECTIONS_LIMIT: usize = 64;
 
 impl<P: Protocol> Peers<P>
 where
@@ -60,7 +60,7 @@ where
         Ok(())
     }
 
-    /// Checks that no other node has the id or the name of this one.
+    /// Checks that no other node has the id or the name of the remote node.
     pub(super) async fn check_identity(&self, remote: &pb::Handshake) -> Result<(), Status> {
         let reject = |reason, known: &Peer| {
             let message = format!(
@@ -80,44 +80,48 @@ where
                 |it: &&PeerLink| (it.peer.id.0 == remote.node) != (it.peer.name == remote.name);
             match links.values().find(conflicts) {
                 Some(link) if link.is_open() => return reject(OTHER_IDENTITY, &link.peer),
-                // This node's own settings may be the wrong ones, so the other node must not stop.
+                // This node's own settings may be the wrong ones, so this is not fatal to the other
+                // node.
                 Some(link) => return reject("OTHER_MEMBERS", &link.peer),
                 None => (),
             }
-            let may_be_other = |link: &&PeerLink| {
-                link.instance != Some(remote.instance)
+            let may_be_other_process = |link: &&PeerLink| {
+                link.incarnation != Some(remote.incarnation)
                     && (link.is_open() || link.peer.address != remote.address)
             };
-            links.get(&NodeId(remote.node)).filter(may_be_other).map(|link| link.peer.clone())
+            links
+                .get(&NodeId(remote.node))
+                .filter(may_be_other_process)
+                .map(|link| link.peer.clone())
         };
         // An open link may be stale, because a machine that loses power closes no connection.
         if let Some(earlier) = earlier
-            && let Ok(Some(instance)) = timeout(PROBE_TIMEOUT, self.probe(&earlier)).await
-            && instance != remote.instance
+            && let Ok(Some(incarnation)) = timeout(PROBE_TIMEOUT, self.probe(&earlier)).await
+            && incarnation != remote.incarnation
         {
             return reject(OTHER_IDENTITY, &earlier);
         }
         Ok(())
     }
 
-    /// Returns the instance that runs as this peer at its address, without opening a link.
+    /// Returns the incarnation of the process at this peer's address, without opening a link.
     async fn probe(&self, peer: &Peer) -> Option<u64> {
         let channel = self.0.connector.connect(&peer.address, PROBE_TIMEOUT).await.ok()?;
         let mut request = Request::new(tokio_stream::empty());
         let probe = pb::Handshake { is_probe: true, ..self.handshake(peer.id, 0) };
-        attach(request.metadata_mut(), &probe);
+        attach_handshake(request.metadata_mut(), &probe);
         let response = PeerServiceClient::new(channel).link(request).await.ok()?;
-        Some(read_handshake(response.metadata())?.instance)
+        Some(read_handshake(response.metadata())?.incarnation)
     }
 
     /// Logs a rejection once, although the other node retries.
-    pub(super) fn report(&self, remote: &pb::Handshake, rejection: &Status) {
-        let mut reported = self.0.reported.lock().expect("not poisoned");
-        if reported.len() >= REPORTS_LIMIT {
-            reported.clear();
+    pub(super) fn log_rejection(&self, remote: &pb::Handshake, rejection: &Status) {
+        let mut logged = self.0.logged_rejections.lock().expect("not poisoned");
+        if logged.len() >= LOGGED_REJECTIONS_LIMIT {
+            logged.clear();
         }
         let reason = rejection.message();
-        if reported.insert((remote.instance, reason.to_owned())) {
+        if logged.insert((remote.incarnation, reason.to_owned())) {
             warn!(from = remote.name, address = remote.address, reason, "rejected another node");
         }
     }

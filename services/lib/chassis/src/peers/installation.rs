@@ -5,7 +5,8 @@
 //! it later.
 //!
 //! - The *fingerprint* of a node is a hash of its own address and its seeds, so a restart keeps it.
-//! - Linked nodes share all fingerprints that they know. Nodes with a common one belong together.
+//! - Linked nodes share all fingerprints that they know. Nodes with a common fingerprint belong
+//!   together.
 //! - Without a common fingerprint, a node may *join* one of its seeds, but only once: a process
 //!   that listens there later with unknown settings belongs to another installation.
 //!
@@ -20,8 +21,8 @@ use protocol::NodeId;
 use super::Identity;
 use crate::client::channel::is_loopback;
 
-/// The maximum number of fingerprints of each kind. A node whose fingerprint does not fit joins
-/// again.
+/// The maximum size of `fingerprints` and of `foreign`. A node whose fingerprint does not fit must
+/// join again.
 const FINGERPRINTS_LIMIT: usize = 512;
 /// The maximum number of seeds in a handshake.
 const SEEDS_LIMIT: usize = 16;
@@ -36,7 +37,7 @@ pub(super) struct Installation {
     /// The addresses of the seeds and of this node.
     seeds: BTreeMap<NodeId, String>,
     /// The seeds that this node may still join.
-    unmet: BTreeSet<NodeId>,
+    uncontacted: BTreeSet<NodeId>,
 }
 
 impl Installation {
@@ -48,8 +49,8 @@ impl Installation {
         // FNV-1a, because the hash of the standard library may differ between two builds.
         let hash = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         let fingerprint = text.flat_map(String::into_bytes).fold(0xcbf2_9ce4_8422_2325, hash);
-        let unmet = seeds.keys().copied().collect();
-        Self { fingerprints: [fingerprint].into(), foreign: BTreeSet::new(), seeds, unmet }
+        let uncontacted = seeds.keys().copied().collect();
+        Self { fingerprints: [fingerprint].into(), foreign: BTreeSet::new(), seeds, uncontacted }
     }
 
     pub(super) fn fingerprints(&self) -> Vec<u64> {
@@ -58,13 +59,14 @@ impl Installation {
 
     /// The seeds to present to a node, or none if this node may not join it.
     pub(super) fn seeds_for(&self, node: NodeId) -> Vec<pb::Seed> {
-        let seeds = self.seeds.iter().filter(|_| self.unmet.contains(&node)).take(SEEDS_LIMIT);
+        let seeds =
+            self.seeds.iter().filter(|_| self.uncontacted.contains(&node)).take(SEEDS_LIMIT);
         seeds.map(|(id, address)| pb::Seed { node: id.0, address: address.clone() }).collect()
     }
 
     /// Records that a seed has responded, so that this node joins no later process at its address.
-    pub(super) fn mark_met(&mut self, node: NodeId) {
-        self.unmet.remove(&node);
+    pub(super) fn mark_contacted(&mut self, node: NodeId) {
+        self.uncontacted.remove(&node);
     }
 
     /// Whether a node belongs to this installation, or may join it.
@@ -83,14 +85,14 @@ impl Installation {
         admits
     }
 
-    /// Whether both nodes name the same third nodes, and all of them at different addresses.
+    /// Whether the two nodes have other seeds in common, and disagree on the address of every one.
     fn contradicts(&self, remote: &pb::Handshake) -> bool {
-        let third =
+        let third_nodes =
             remote.seeds.iter().filter(|seed| ![remote.node, remote.to].contains(&seed.node));
-        let agree = third.filter_map(|seed| {
-            Some(may_be_same(self.seeds.get(&NodeId(seed.node))?, &seed.address))
+        let agreements = third_nodes.filter_map(|seed| {
+            Some(may_be_same_address(self.seeds.get(&NodeId(seed.node))?, &seed.address))
         });
-        agree.max() == Some(false)
+        agreements.max() == Some(false)
     }
 
     /// Adds the fingerprints of a linked node. Returns the new ones.
@@ -102,7 +104,7 @@ impl Installation {
 }
 
 /// A machine may call itself `localhost` while the others use its name.
-fn may_be_same(one: &str, other: &str) -> bool {
+fn may_be_same_address(one: &str, other: &str) -> bool {
     let has_same_port = one.rsplit(':').next() == other.rsplit(':').next();
     one == other || has_same_port && (is_loopback(one) || is_loopback(other))
 }
@@ -128,7 +130,7 @@ mod tests {
         Node { id: identity.me.id, installation: Installation::new(&identity) }
     }
 
-    fn links(from: &mut Node, to: &mut Node) -> bool {
+    fn try_link(from: &mut Node, to: &mut Node) -> bool {
         let (fingerprints, seeds) =
             (from.installation.fingerprints(), from.installation.seeds_for(to.id));
         let (node, empty) = (from.id.0, pb::Handshake::default());
@@ -139,9 +141,9 @@ mod tests {
             seeds,
             ..empty
         });
-        from.installation.mark_met(to.id);
+        from.installation.mark_contacted(to.id);
         if admits {
-            to.installation.mark_met(from.id);
+            to.installation.mark_contacted(from.id);
             to.installation.merge(&from.installation.fingerprints());
             from.installation.merge(&to.installation.fingerprints());
         }
@@ -151,27 +153,27 @@ mod tests {
     #[test]
     fn restarted_seed_is_recognised_but_another_node_at_its_address_is_not() {
         let mut member = start("2=a2 1=a1");
-        assert!(links(&mut member, &mut start("1=a1")));
+        assert!(try_link(&mut member, &mut start("1=a1")));
         let mut restarted = start("1=a1");
-        assert!(links(&mut start("3=a3 1=a1"), &mut restarted), "a new node links first");
-        assert!(links(&mut member, &mut restarted));
+        assert!(try_link(&mut start("3=a3 1=a1"), &mut restarted), "a new node links first");
+        assert!(try_link(&mut member, &mut restarted));
         let mut foreign = start("1=a1 7=b7");
-        assert!(!links(&mut member, &mut foreign));
-        assert!(!links(&mut start("2=a2 1=a1"), &mut foreign), "not after a restart either");
+        assert!(!try_link(&mut member, &mut foreign));
+        assert!(!try_link(&mut start("2=a2 1=a1"), &mut foreign), "not after a restart either");
     }
 
     #[test]
     fn new_node_connects_the_groups_of_its_seeds() {
         let [mut one, mut two, mut three] = ["1=a1", "2=a2", "3=a3 1=a1 2=a2"].map(start);
-        assert!(!links(&mut one, &mut two));
-        assert!(links(&mut three, &mut two) && links(&mut three, &mut one));
-        assert!(links(&mut one, &mut two));
+        assert!(!try_link(&mut one, &mut two));
+        assert!(try_link(&mut three, &mut two) && try_link(&mut three, &mut one));
+        assert!(try_link(&mut one, &mut two));
     }
 
     #[test]
     fn lists_that_share_one_address_stay_apart_but_a_node_may_move() {
-        assert!(!links(&mut start("1=a1 2=a2 3=a3"), &mut start("3=a3 1=b1 2=b2")));
-        assert!(links(&mut start("1=new 2=a2 3=a3"), &mut start("3=a3 1=a1 2=a2")));
-        assert!(links(&mut start("1=a1 2=localhost:2 3=a3"), &mut start("3=a3 1=a1 2=a:2")));
+        assert!(!try_link(&mut start("1=a1 2=a2 3=a3"), &mut start("3=a3 1=b1 2=b2")));
+        assert!(try_link(&mut start("1=new 2=a2 3=a3"), &mut start("3=a3 1=a1 2=a2")));
+        assert!(try_link(&mut start("1=a1 2=localhost:2 3=a3"), &mut start("3=a3 1=a1 2=a:2")));
     }
 }

@@ -86,14 +86,15 @@ pub(super) struct PeerLink {
     stream: StreamId,
     /// The epoch of the other node on that stream. It changes when messages may have been lost.
     epoch: u64,
-    /// The random id of the other process. `None` before the first stream.
-    pub(super) instance: Option<u64>,
-    /// How many attempts of this node have failed.
+    /// The incarnation of the other process. `None` before the first stream.
+    pub(super) incarnation: Option<u64>,
+    /// How many of this node's connection attempts have failed.
     pub(super) failures: usize,
-    /// Set and renewed when the other process is replaced: what is left in its stream is not read.
+    /// Tells the reader of a stream to stop, because a new epoch replaced it. The new stream gets a
+    /// new flag.
     pub(super) is_replaced: Arc<AtomicBool>,
     /// How many streams have broken. The other node may not have noticed.
-    pub(super) breaks: u64,
+    pub(super) broken_streams: u64,
     queue: Queue<Bytes>,
     /// When the next attempt is due.
     retry_at: Option<Instant>,
@@ -112,10 +113,10 @@ impl PeerLink {
             is_dialing: false,
             state: State::Closed,
             epoch: 0,
-            instance: None,
+            incarnation: None,
             failures: 0,
             is_replaced: Arc::default(),
-            breaks: 0,
+            broken_streams: 0,
             queue: Queue::new(sent),
             retry_at: None,
             backoff: reconnect::BACKOFF,
@@ -145,7 +146,7 @@ impl PeerLink {
         self.retry_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
     }
 
-    /// Begins a stream from this node, unless the other one has opened one meanwhile.
+    /// Begins a stream from this node, unless the peer has opened one meanwhile.
     pub(super) fn begin_handshake(&mut self, me: NodeId) -> Option<StreamId> {
         if self.is_open() {
             self.is_dialing = false;
@@ -156,7 +157,7 @@ impl PeerLink {
         Some(self.stream)
     }
 
-    /// Opens the stream from this node, unless the other one has opened a newer one meanwhile.
+    /// Opens the stream from this node, unless the peer has opened a newer one meanwhile.
     pub(super) fn end_handshake(&mut self, stream: StreamId, epoch: u64) -> Option<Outgoing> {
         self.is_dialing = false;
         if self.stream != stream {
@@ -166,7 +167,7 @@ impl PeerLink {
         Some(self.queue.take())
     }
 
-    /// Opens a stream from the other node, unless this one knows a newer one. Also returns whether
+    /// Accepts a stream from the peer, unless this node knows a newer stream. Also returns whether
     /// messages may be lost, because the stream replaces one that the other node no longer reads.
     pub(super) fn accept(&mut self, stream: StreamId, epoch: u64) -> Option<(Outgoing, bool)> {
         let is_same_epoch = self.epoch == epoch;
@@ -178,13 +179,13 @@ impl PeerLink {
         if has_newer {
             return None;
         }
-        let has_lost = self.is_open() && !is_same_epoch;
-        if has_lost {
+        let may_have_lost_messages = self.is_open() && !is_same_epoch;
+        if may_have_lost_messages {
             std::mem::take(&mut self.is_replaced).store(true, Ordering::Relaxed);
         }
         self.stream = stream;
         self.open(epoch);
-        Some((self.queue.take(), has_lost))
+        Some((self.queue.take(), may_have_lost_messages))
     }
 
     fn open(&mut self, epoch: u64) {
@@ -194,7 +195,7 @@ impl PeerLink {
         self.rejection.clear();
     }
 
-    /// The attempt of this node has failed. Returns `None` if the other one has opened a stream
+    /// Records a failed connection attempt. Returns `None` if the peer has opened a stream
     /// meanwhile, otherwise whether the reason is new.
     pub(super) fn fail(&mut self, rejection: &str) -> Option<bool> {
         self.yield_to_peer();
@@ -210,7 +211,7 @@ impl PeerLink {
         Some(std::mem::replace(&mut self.rejection, rejection.to_owned()) != rejection)
     }
 
-    /// Ends the attempt of this node, and keeps the messages for the stream of the other one.
+    /// Abandons this node's connection attempt, and keeps the messages for the peer's stream.
     pub(super) fn yield_to_peer(&mut self) {
         self.is_dialing = false;
         if !self.is_open() {
@@ -219,13 +220,13 @@ impl PeerLink {
         }
     }
 
-    /// A stream has ended. Returns whether it was in use.
+    /// Records that a stream has ended. Returns whether it was in use.
     pub(super) fn end(&mut self, stream: StreamId, has_broken: bool) -> bool {
         let State::Open(since) = self.state else { return false };
         if self.stream != stream {
             return false;
         }
-        self.breaks += u64::from(has_broken);
+        self.broken_streams += u64::from(has_broken);
         self.retry_at = Some(Instant::now() + reconnect::delay(&mut self.backoff, since.elapsed()));
         self.close();
         true

@@ -17,7 +17,7 @@ const BYTES_LIMIT: usize = 64 << 20;
 #[derive(Debug)]
 pub(crate) struct Queue<M> {
     sender: mpsc::Sender<(M, usize)>,
-    /// The other end, until a stream takes it.
+    /// The receiving end, until a stream takes it.
     receiver: Option<mpsc::Receiver<(M, usize)>>,
     bytes: Arc<AtomicUsize>,
     sent: Counter,

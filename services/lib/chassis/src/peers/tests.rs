@@ -118,7 +118,7 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
         }
     }
 
-    /// Waits until this node has one stream and no task that opens another.
+    /// Waits until this node has exactly one open stream.
     async fn wait_for_one_stream(&self) {
         let mut streams = self.peers.0.streams.subscribe();
         let one = streams.wait_for(|streams| streams.open == 1);
@@ -287,7 +287,7 @@ async fn member_is_not_stopped_by_a_node_that_knows_another_with_its_id() {
 
 #[tokio::test]
 async fn fingerprints_travel_over_links_that_are_open_already() {
-    // Each node names the next one, and links to it before that one links further.
+    // Each node has the next one as its seed. The links open in order: 1-2, 2-3, 3-4.
     let peers = [1, 2, 3, 4].map(|id| peer(id, &free_address()));
     let mut nodes = [0, 1, 2, 3].map(|index| {
         let seeds = Some(peers.iter().skip(index + 1).take(1).cloned().collect());
@@ -332,7 +332,7 @@ async fn rejection_of(node: &Node<u32>, change: impl FnOnce(&mut Identity)) -> S
     let unknown: Peers<Stub<u32>> =
         Peers::from_parts(Connector::new(None), Traffic::default(), identity, Inbox::new().0, ());
     let mut request = Request::new(tokio_stream::empty());
-    attach(request.metadata_mut(), &unknown.handshake(NodeId(1), 1));
+    attach_handshake(request.metadata_mut(), &unknown.handshake(NodeId(1), 1));
     let address = &node.peers.0.identity.me.address;
     let channel = Connector::new(None).connect(address, Duration::from_secs(60)).await.unwrap();
     let link = PeerServiceClient::new(channel).link(request).await;

@@ -1,10 +1,10 @@
-//! Finds the process that uses a TCP port. Only Linux lists it, in `/proc`. On other systems every
-//! user is an unknown listener.
+//! Finds the process that uses a TCP port. Only Linux lists it, in `/proc`. On other systems the
+//! owner is always an unknown listener.
 
 use std::fmt::{self, Display, Formatter};
 use std::fs;
 
-/// The user of a TCP port. It is shown as the end of "the port is in use".
+/// The owner of a TCP port. Its `Display` is a suffix for "the port is in use".
 #[derive(Debug, PartialEq, Eq)]
 pub enum PortOwner {
     /// A listening process, such as `process 4121 (raft-node)`, if it is known.
@@ -14,15 +14,15 @@ pub enum PortOwner {
 }
 
 impl PortOwner {
-    /// Finds the user of a port that is in use.
+    /// Finds the owner of a port that is in use.
     pub fn of(port: u16) -> Self {
         let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
         if tables.iter().all(Result::is_err) {
             return Self::Listener(None);
         }
         let lines = tables.iter().flatten().flat_map(|table| table.lines().skip(1));
-        match lines.filter_map(|line| listening(line, port)).next() {
-            Some(inode) => Self::Listener(process(inode)),
+        match lines.filter_map(|line| listening_inode(line, port)).next() {
+            Some(inode) => Self::Listener(socket_owner(inode)),
             None => Self::Connection,
         }
     }
@@ -41,7 +41,7 @@ impl Display for PortOwner {
 }
 
 /// Returns the process that has opened a socket, such as `process 4121 (raft-node)`.
-fn process(inode: &str) -> Option<String> {
+fn socket_owner(inode: &str) -> Option<String> {
     let socket = format!("socket:[{inode}]");
     let has_socket = |pid: &u32| {
         let mut descriptors =
@@ -57,7 +57,7 @@ fn process(inode: &str) -> Option<String> {
 }
 
 /// Returns the socket's inode from a line of `/proc/net/tcp` if it listens on this port.
-fn listening(line: &str, port: u16) -> Option<&str> {
+fn listening_inode(line: &str, port: u16) -> Option<&str> {
     let mut columns = line.split_whitespace();
     let local = columns.nth(1)?;
     let state = columns.nth(1)?;
@@ -75,9 +75,9 @@ mod tests {
     fn listening_socket_is_found_in_the_tcp_table() {
         let line = "   0: 0100007F:C383 00000000:0000 0A 00000000:00000000 00:00000000 00000000  \
                     1000        0 41234 1 0000000000000000 100 0 0 10 0";
-        assert_eq!(listening(line, 50051), Some("41234"));
-        assert_eq!(listening(line, 50052), None);
-        assert_eq!(listening(&line.replace(" 0A ", " 01 "), 50051), None);
-        assert_eq!(listening("", 50051), None);
+        assert_eq!(listening_inode(line, 50051), Some("41234"));
+        assert_eq!(listening_inode(line, 50052), None);
+        assert_eq!(listening_inode(&line.replace(" 0A ", " 01 "), 50051), None);
+        assert_eq!(listening_inode("", 50051), None);
     }
 }

@@ -1,4 +1,5 @@
-//! The shim: a small process that supervises a command for this one, like the shim of containerd.
+//! The shim: a small process that supervises a command for this process, like the shim of
+//! containerd.
 //!
 //! It kills the command and all its descendants when this process dies, requests a stop, or no
 //! longer renews the lease. The lease covers the case that this process is paused.
@@ -60,7 +61,7 @@ pub struct Launch {
     pub lease_end: u64,
     /// The command is stopped after this time, in milliseconds.
     pub time_limit_ms: Option<u64>,
-    /// Time between SIGTERM and SIGKILL, in milliseconds. Windows ends a command at once.
+    /// Time between SIGTERM and SIGKILL, in milliseconds. Windows kills a command at once.
     pub grace_ms: u64,
     /// The memory limit of each process, in bytes.
     pub memory: Option<u64>,
@@ -132,7 +133,7 @@ impl Launch {
         let mut child = command.spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
             let input = self.input.clone();
-            // It ends with the command at the latest. The command may leave the rest unread.
+            // The thread ends when the command exits, even if input is left unread.
             thread::Builder::new().spawn(move || stdin.write_all(input.as_bytes()))?;
         }
         Ok(child)

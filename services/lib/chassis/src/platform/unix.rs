@@ -18,7 +18,7 @@ use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
 use super::{Signal, StopSignal};
 
-/// Receives the requests to end this process.
+/// Receives the requests to stop this process.
 #[derive(Debug)]
 pub struct StopSignals {
     interrupt: SignalStream,
@@ -63,8 +63,8 @@ pub fn detach_from_terminal(command: &mut Command) {
     command.process_group(0);
 }
 
-/// Ends the processes that this one starts from now on when it ends in any way. On Linux and macOS
-/// this does nothing: roles end themselves when their standard input closes.
+/// Does nothing on Linux and macOS, where roles exit by themselves when their standard input
+/// closes.
 pub fn end_children_with_this_process() {}
 
 /// Sends a signal to a process.
@@ -83,7 +83,7 @@ pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
     Ok(kill_process(pid, signal)?)
 }
 
-/// The number of the signal that has ended a process.
+/// The number of the signal that killed a process.
 pub fn exit_signal(status: ExitStatus) -> Option<i32> {
     status.signal()
 }

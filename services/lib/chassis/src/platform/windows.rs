@@ -28,7 +28,7 @@ const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
 /// Opens a link instead of its target.
 const FILE_FLAG_OPEN_REPARSE_POINT: u32 = 0x0020_0000;
 
-/// Receives the requests to end this process.
+/// Receives the requests to stop this process.
 #[derive(Debug)]
 pub struct StopSignals {
     interrupt: CtrlC,
@@ -39,8 +39,8 @@ pub struct StopSignals {
 }
 
 impl StopSignals {
-    /// Listens for Ctrl-C, the end of the window and the end of Windows. After the last two, the
-    /// process has about five seconds.
+    /// Listens for Ctrl-C, the closing of the console window, and logoff or shutdown. Except after
+    /// Ctrl-C, the process has about five seconds to exit.
     pub fn listen() -> io::Result<Self> {
         Ok(Self {
             interrupt: ctrl_c()?,
@@ -51,7 +51,7 @@ impl StopSignals {
         })
     }
 
-    /// Changes nothing: every process listens for the end of its window.
+    /// Does nothing, because `listen` already handles the closing of the console.
     pub fn with_hang_up(self) -> io::Result<Self> {
         Ok(self)
     }
@@ -73,9 +73,9 @@ pub fn detach_from_terminal(command: &mut Command) {
     command.creation_flags(CREATE_NO_WINDOW);
 }
 
-/// Ends the processes that this one starts from now on when it ends in any way.
+/// Children started after this call are killed when this process exits or crashes.
 pub fn end_children_with_this_process() {
-    // If this fails, roles still end themselves when their standard input closes.
+    // If this fails, roles still exit by themselves when their standard input closes.
     let _ = join_new_job();
 }
 
@@ -96,7 +96,7 @@ pub(super) fn join_new_job() -> io::Result<()> {
 /// role can suspend itself with the fault service.
 pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
     match signal {
-        // A process without a window cannot be asked to end.
+        // A process without a window cannot be asked to exit.
         Signal::Terminate => kill_with_descendants(pid),
         Signal::Kill => HPROCESS::OpenProcess(co::PROCESS::TERMINATE, false, pid)
             .and_then(|process| process.TerminateProcess(KILLED.cast_unsigned()))
@@ -120,7 +120,7 @@ pub fn exit_signal(_: ExitStatus) -> Option<i32> {
     None
 }
 
-/// Windows has no low limit.
+/// Does nothing, because the limit on open files is already high.
 pub fn raise_file_limit() {}
 
 /// Why a process may not listen on a free port.
@@ -132,17 +132,17 @@ pub fn add_address_command(address: &str) -> String {
     format!("netsh interface ipv4 add address INTERFACE {address}/24")
 }
 
-/// Fails always: here a server cannot listen on a port that another socket has.
+/// Always fails, because on Windows a server could not bind the reserved port.
 pub fn reserve_port(_: SocketAddr) -> io::Result<TcpSocket> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// Returns the same for all users, because each has a temporary directory of their own.
+/// Returns the same name for all users, because each has a temporary directory of their own.
 pub fn user() -> String {
     "user".to_owned()
 }
 
-/// Each user has a temporary directory of their own.
+/// Always true, because each user has a temporary directory of their own.
 pub fn is_own(_: &Metadata) -> bool {
     true
 }
@@ -187,12 +187,13 @@ pub fn file_mode(file: &Metadata) -> u32 {
     if file.is_dir() { 0o755 } else { 0o644 }
 }
 
-/// Changes nothing: here a file has the permissions of its directory.
+/// Changes nothing: on Windows a file has the permissions of its directory.
 pub fn set_file_mode(_: &File, _: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// A value that differs between two files. It misses a write that restores the modification time.
+/// Changes when the file is modified or replaced. It misses a write that restores the modification
+/// time.
 pub fn change_stamp(file: &Metadata) -> impl Eq + use<> {
     (file.created().ok(), file.modified().ok())
 }
@@ -270,7 +271,7 @@ impl FileExt for File {
     }
 }
 
-/// Permissions of files. Here a file has those of its directory.
+/// Permissions of files. On Windows a file has those of its directory.
 pub trait OpenOptionsExt {
     /// Changes nothing.
     fn mode(&mut self, mode: u32) -> &mut Self;

@@ -44,8 +44,8 @@ pub fn parse_machines(text: &str) -> anyhow::Result<Vec<Peer>> {
     Ok(machines)
 }
 
-/// Gives machines ids that do not depend on their order: the numbers in names such as `l1`, or the
-/// alphabetical positions unless each name has a number of its own.
+/// Gives machines ids that do not depend on their order: the numbers in names such as `l1` if each
+/// name has a distinct number, otherwise the alphabetical positions.
 pub fn number_by_name(machines: &mut [Peer]) {
     let number = |it: &Peer| it.name.trim_start_matches(|c: char| !c.is_ascii_digit()).parse().ok();
     let numbers = machines.iter().filter_map(number).collect::<BTreeSet<u64>>();
@@ -92,7 +92,7 @@ impl Prompt {
             return None;
         }
         let (sender, lines) = mpsc::channel(1);
-        // This is a thread because a task that reads would block the end of the runtime.
+        // This is a thread because a task that reads would block the runtime's shutdown.
         thread::spawn(move || {
             io::stdin().lines().map_while(Result::ok).try_for_each(|it| sender.blocking_send(it))
         });

@@ -100,7 +100,7 @@ fn run_process(role: &'static Role, environment: Environment) -> anyhow::Result<
     }
     let runtime = runtime.enable_all().build().context("starting the runtime")?;
     let code = runtime.block_on(async {
-        // The log exports spans. If the telemetry fails to start, the log reports it.
+        // Telemetry starts first, because the log needs its tracer. An error is logged later.
         let telemetry = start_telemetry(role, address, &common, &environment);
         let tracer = telemetry.as_ref().ok().and_then(|(telemetry, _)| telemetry.tracer());
         let logs = log_output::init(role.name, &common, tracer)?;

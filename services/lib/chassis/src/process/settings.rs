@@ -166,14 +166,15 @@ impl Environment {
     ///
     /// A variable is unknown, missing or malformed.
     pub fn read<S: Settings>(&self) -> anyhow::Result<S> {
-        let named = |variable: &Variable| format!("{}{}", S::PREFIX, variable.field.to_uppercase());
+        let full_name =
+            |variable: &Variable| format!("{}{}", S::PREFIX, variable.field.to_uppercase());
         let mut values: BTreeMap<String, String> = BTreeMap::new();
         for variable in S::VARIABLES.iter().filter(|variable| !variable.default.is_empty()) {
-            values.insert(named(variable), variable.default.into());
+            values.insert(full_name(variable), variable.default.into());
         }
         for (name, value) in self.iter().filter(|(name, _)| name.starts_with(S::PREFIX)) {
-            if !S::VARIABLES.iter().any(|variable| named(variable) == name) {
-                let known: Vec<_> = S::VARIABLES.iter().map(named).collect();
+            if !S::VARIABLES.iter().any(|variable| full_name(variable) == name) {
+                let known: Vec<_> = S::VARIABLES.iter().map(full_name).collect();
                 bail!("{name}: unknown variable; use one of {}", known.join(", "));
             }
             values.insert(name.into(), value.into());

@@ -1,5 +1,5 @@
-//! Shutdown on a signal, or at the end of standard input with `ENSEMBLE_EXIT_WITH_PARENT=on`.
-//! A second signal ends the process immediately.
+//! Shutdown on a signal, or at the end of standard input with `ENSEMBLE_EXIT_WITH_PARENT=on`. A
+//! second signal exits the process immediately.
 
 use std::io::Read as _;
 use std::{io, process, thread};
@@ -48,8 +48,8 @@ impl Shutdown {
             }
         });
         if exit_with_parent {
-            // This is a thread because a task that reads standard input would block the end of the
-            // runtime.
+            // This is a thread because a task that reads standard input would block the runtime's
+            // shutdown.
             thread::Builder::new().name("parent-watch".into()).spawn(move || {
                 let mut stdin = io::stdin().lock();
                 let mut buffer = [0; 64];

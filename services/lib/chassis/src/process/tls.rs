@@ -104,7 +104,7 @@ fn modified(directory: &Path) -> [Option<SystemTime>; 3] {
 }
 
 fn read_configs(directory: &Path) -> anyhow::Result<Configs> {
-    // This fails if a provider is already installed, which is always the same one.
+    // This fails only if the same provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let chain = certificates(&directory.join("tls.crt"))?;
     let path = directory.join("tls.key");

@@ -12,7 +12,7 @@ pub(crate) fn reject_clear_text(address: SocketAddr, secure: bool) -> anyhow::Re
     reject_public_address(address, secure, protection)
 }
 
-/// Like [`reject_clear_text`], for a port with another `protection` than TLS.
+/// Like [`reject_clear_text`], for a port whose `protection` is not TLS.
 pub(crate) fn reject_public_address(
     address: SocketAddr,
     secure: bool,
@@ -21,16 +21,16 @@ pub(crate) fn reject_public_address(
     if secure {
         return Ok(());
     }
-    let everywhere = address.ip().is_unspecified();
-    let reached_by = match everywhere {
-        true => own_addresses()?,
+    let is_wildcard = address.ip().is_unspecified();
+    let reachable_at = match is_wildcard {
+        true => interface_addresses()?,
         false => vec![address.ip()],
     };
-    let Some(public) = public_address(&reached_by, address.is_ipv4()) else { return Ok(()) };
-    let leads =
-        if everywhere { format!(" is reachable at {public}, which is") } else { ":".to_owned() };
+    let Some(public) = public_address(&reachable_at, address.is_ipv4()) else { return Ok(()) };
+    let connective =
+        if is_wildcard { format!(" is reachable at {public}, which is") } else { ":".to_owned() };
     bail!(
-        "{address}{leads} neither a loopback nor a private address, so it needs \
+        "{address}{connective} neither a loopback nor a private address, so it needs \
          {protection}, or listen on another address"
     );
 }
@@ -51,7 +51,7 @@ fn is_private(ip: IpAddr) -> bool {
     }
 }
 
-fn own_addresses() -> anyhow::Result<Vec<IpAddr>> {
+fn interface_addresses() -> anyhow::Result<Vec<IpAddr>> {
     let interfaces =
         if_addrs::get_if_addrs().context("cannot list the addresses of this machine")?;
     Ok(interfaces.iter().map(|interface| interface.ip()).collect())

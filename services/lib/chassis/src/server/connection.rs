@@ -30,8 +30,8 @@ const STREAM_LIMIT: u32 = 1024;
 /// HTTP/2 flow control window of a stream, in bytes.
 const WINDOW: u32 = 1 << 20;
 
-/// Whether a client does not start with a TLS handshake, which is a record of type 22 (RFC 8446,
-/// 5.1).
+/// Whether a client starts in clear text. A TLS handshake starts with a record of type 22 (RFC
+/// 8446, 5.1).
 async fn begins_in_clear_text(stream: &TcpStream) -> bool {
     let mut first = [0];
     let peeked = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, stream.peek(&mut first)).await;

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use tonic::metadata::MetadataMap;
 
-const TIMEOUT: &str = "grpc-timeout";
+const TIMEOUT_HEADER: &str = "grpc-timeout";
 /// Longer values of `grpc-timeout` are reduced to this.
 const DEADLINE_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Reads the `grpc-timeout` of a call. Returns `None` if it is absent or malformed.
 pub fn time_left(metadata: &MetadataMap) -> Option<Duration> {
-    parse(metadata.get(TIMEOUT)?.to_str().ok()?)
+    parse(metadata.get(TIMEOUT_HEADER)?.to_str().ok()?)
 }
 
 pub(crate) fn time_left_in_headers(headers: &http::HeaderMap) -> Option<Duration> {
-    parse(headers.get(TIMEOUT)?.to_str().ok()?)
+    parse(headers.get(TIMEOUT_HEADER)?.to_str().ok()?)
 }
 
 fn parse(text: &str) -> Option<Duration> {

@@ -199,7 +199,7 @@ impl Chassis {
         }
         info!(address = %self.address, version = env!("CARGO_PKG_VERSION"), "serving");
         let mut shutdown = self.shutdown.clone();
-        let down = async {
+        let report_shutdown = async {
             shutdown.requested().await;
             reports.shutdown().await;
             for name in &names {
@@ -215,7 +215,7 @@ impl Chassis {
         };
         let both = async { tokio::join!(port.accept(listener, limit.clone(), grace), second) };
         tokio::select! {
-            () = async { down.await; std::future::pending().await } => Ok(()),
+            () = async { report_shutdown.await; std::future::pending().await } => Ok(()),
             _ = both => Ok(()),
             result = driver => match result? {},
             error = watch_address(self.address) => Err(error),

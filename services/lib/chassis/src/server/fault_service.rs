@@ -47,10 +47,10 @@ impl FaultService for FaultInjector {
     ) -> Result<Response<PartitionResponse>, Status> {
         let request = request.into_inner();
         let direction = request.direction();
-        let known = |name: &String| {
+        let find_peer = |name: &String| {
             (self.names)(name).ok_or_else(|| invalid("peers", format!("there is no peer {name}")))
         };
-        let peers = request.peers.iter().map(known).collect::<Result<Vec<_>, _>>()?;
+        let peers = request.peers.iter().map(find_peer).collect::<Result<Vec<_>, _>>()?;
         warn!(peers = ?request.peers, ?direction, "fault: partition");
         if direction != Direction::Out {
             self.faults.block_incoming(&peers);

@@ -20,7 +20,7 @@ pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for an address that no interface has. The value exceeds 10 s because Docker
 /// then resets its restart backoff. Docker also needs time to restart a host: it does not restart a
-/// process that ends before.
+/// process that exits before the host is back.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(12);
 const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -59,8 +59,9 @@ impl Chassis {
         })
     }
 
-    /// Listens on the address of the role now, or on a free port if another process has it. For a
-    /// role whose address no other process needs to know. Returns whether the address has changed.
+    /// Listens on the address of the role now, or on a free port if that port is in use. This is
+    /// for a role whose address no other process needs to know. Returns whether the address has
+    /// changed.
     ///
     /// # Errors
     ///
@@ -75,7 +76,8 @@ impl Chassis {
         Ok(self.address != wanted)
     }
 
-    /// Opens a UDP port that speaks a protocol of its own. `protection` is how to encrypt it.
+    /// Opens a UDP port that speaks a protocol of its own. `protection` tells the user how to
+    /// enable encryption.
     ///
     /// # Errors
     ///

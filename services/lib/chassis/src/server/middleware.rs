@@ -144,7 +144,7 @@ impl Call {
         self.record_response(response.unwrap_or_else(|error| match error {}))
     }
 
-    /// Records the status: of an error at once, otherwise when the trailers are sent.
+    /// Records the gRPC status: at once if it is in the headers, otherwise with the trailers.
     pub(crate) fn record_response(mut self, response: Response<Body>) -> Response<Body> {
         let headers = response.headers();
         let kind = headers.get("content-type").map(|kind| kind.as_bytes());

@@ -153,7 +153,7 @@ impl Watcher {
         changed.then(|| Payload::View(self.last_view.insert(view).to_string()))
     }
 
-    /// Returns whether all services are ready if this has changed.
+    /// Returns the readiness of the process if it has changed.
     fn changed_readiness(&mut self) -> Option<Payload> {
         let ready = self.observer.ready.iter().all(|ready| *ready.borrow());
         (self.last_ready.replace(ready) != Some(ready)).then_some(Payload::Ready(ready))
@@ -237,33 +237,33 @@ mod tests {
         let (one, other) = (watch::Sender::new(false), watch::Sender::new(true));
         let ready = [&one, &other].map(watch::Sender::subscribe).into();
         let observer = Observer { ready, ..observer() };
-        let mut with_option = watch(&observer, WatchRequest::default()).await.unwrap();
-        assert!(matches!(next_payload(&mut with_option).await, Payload::View(_)));
-        assert_eq!(next_payload(&mut with_option).await, Payload::Ready(false));
+        let mut subscribed = watch(&observer, WatchRequest::default()).await.unwrap();
+        assert!(matches!(next_payload(&mut subscribed).await, Payload::View(_)));
+        assert_eq!(next_payload(&mut subscribed).await, Payload::Ready(false));
         one.send_replace(true);
-        assert_eq!(next_payload(&mut with_option).await, Payload::Ready(true));
+        assert_eq!(next_payload(&mut subscribed).await, Payload::Ready(true));
         other.send_replace(false);
-        assert_eq!(next_payload(&mut with_option).await, Payload::Ready(false));
+        assert_eq!(next_payload(&mut subscribed).await, Payload::Ready(false));
     }
 
     #[tokio::test]
     async fn log_is_sent_only_on_request() {
         let observer = observer();
         let logs = LogLevel::Warn.into();
-        let mut with_option =
+        let mut subscribed =
             watch(&observer, WatchRequest { logs, ..WatchRequest::default() }).await.unwrap();
-        let mut without_option = watch(&observer, WatchRequest::default()).await.unwrap();
-        for stream in [&mut with_option, &mut without_option] {
+        let mut without_logs = watch(&observer, WatchRequest::default()).await.unwrap();
+        for stream in [&mut subscribed, &mut without_logs] {
             assert!(matches!(next_payload(stream).await, Payload::View(_)));
         }
         let log = tracing_subscriber::registry().with(observer.logs.clone());
         tracing::subscriber::with_default(log, || tracing::warn!(reason = "x", "it broke"));
-        let Payload::Log(line) = next_payload(&mut with_option).await else {
+        let Payload::Log(line) = next_payload(&mut subscribed).await else {
             panic!("a line is next")
         };
         assert_eq!((line.level(), &*line.message), (LogLevel::Warn, "it broke"));
         observer.events.publish("it goes on");
-        assert_eq!(next_payload(&mut without_option).await, Payload::Event("it goes on".into()));
+        assert_eq!(next_payload(&mut without_logs).await, Payload::Event("it goes on".into()));
     }
 
     #[tokio::test]

@@ -26,10 +26,12 @@ pub(super) fn router(
             if let Some(refresh) = refresh {
                 refresh().await;
             }
-            let kind = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
+            let content_type = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
             match telemetry.prometheus_text() {
-                Ok(text) => (StatusCode::OK, kind, text),
-                Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, kind, format!("{error:#}\n")),
+                Ok(text) => (StatusCode::OK, content_type, text),
+                Err(error) => {
+                    (StatusCode::INTERNAL_SERVER_ERROR, content_type, format!("{error:#}\n"))
+                }
             }
         }
     };
@@ -56,7 +58,7 @@ pub(super) fn grpc_methods(routes: Routes) -> Router {
 }
 
 fn is_grpc_call(request: &extract::Request) -> bool {
-    let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
-    kind.is_some_and(|kind| kind.starts_with(b"application/grpc"))
+    let content_type = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    content_type.is_some_and(|content_type| content_type.starts_with(b"application/grpc"))
         && request.version() == Version::HTTP_2
 }

@@ -57,18 +57,18 @@ impl Signal {
     /// Returns the endpoint and the variable that sets it, or `None` if this signal is not
     /// exported.
     pub(super) fn endpoint(self, environment: &Environment) -> Option<(&'static str, &str)> {
-        let (own, switch) = self.variables();
+        let (specific, switch) = self.variables();
         let off = environment.get("OTEL_SDK_DISABLED") == Some("true")
             || environment.get(switch) == Some("none");
         let set = |variable| Some((variable, environment.get(variable)?));
-        set(own).or_else(|| set(ENDPOINT)).filter(|_| !off)
+        set(specific).or_else(|| set(ENDPOINT)).filter(|_| !off)
     }
 
     pub(super) fn check(self, environment: &Environment, has_tls: bool) -> anyhow::Result<()> {
         let Some((variable, url)) = self.endpoint(environment) else { return Ok(()) };
-        let by_tls = needs_tls(url).with_context(|| variable)?;
+        let uses_tls = needs_tls(url).with_context(|| variable)?;
         anyhow::ensure!(
-            has_tls || !by_tls,
+            has_tls || !uses_tls,
             "{variable}={url}: mutual TLS needs certificates; set ENSEMBLE_TLS_DIR, or use http://HOST:PORT"
         );
         Ok(())
@@ -80,7 +80,7 @@ fn timeout(environment: &Environment) -> Duration {
     millis.map_or(EXPORT_TIMEOUT, Duration::from_millis)
 }
 
-/// Retries only once, so that the process can end quickly.
+/// Retries only once, so that the process can exit quickly.
 fn retry() -> RetryPolicy {
     RetryPolicy::recommended().with_max_retries(1)
 }
@@ -229,8 +229,8 @@ mod tests {
     #[test]
     fn signal_variable_overrides_the_common_endpoint() {
         let environment = |variables: &[(&str, &str)]| {
-            let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-            variables.iter().map(own).collect::<Environment>()
+            let to_owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+            variables.iter().map(to_owned).collect::<Environment>()
         };
         let traces = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://127.0.0.1:1");
         let metrics = ("OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", "http://127.0.0.1:2");
@@ -285,7 +285,7 @@ mod tests {
         for second in 0..seconds {
             let export = async {
                 attempts.fetch_add(1, Ordering::Relaxed);
-                let down = || OTelSdkError::InternalFailure("no node is running".to_owned());
+                let down = || OTelSdkError::InternalFailure("the collector is down".to_owned());
                 is_available.then_some(()).ok_or_else(down)
             };
             assert!(exporter.attempt(from + Duration::from_secs(second), export).await.is_ok());

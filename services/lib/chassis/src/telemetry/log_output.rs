@@ -49,9 +49,9 @@ pub(crate) fn init(
         let spans = tracing_opentelemetry::layer().with_tracer(tracer).with_target(false);
         let spans = spans.with_location(false).with_threads(false).with_tracked_inactivity(false);
         // Dependencies have many spans of their own, at lower levels.
-        let is_ours =
+        let is_exported =
             |metadata: &Metadata<'_>| metadata.is_span() && *metadata.level() <= Level::INFO;
-        spans.with_filter(filter_fn(is_ours).with_max_level_hint(Level::INFO)).boxed()
+        spans.with_filter(filter_fn(is_exported).with_max_level_hint(Level::INFO)).boxed()
     }));
     tracing_subscriber::registry().with(layers).try_init().context("starting the log")?;
     Ok(logs)

@@ -27,7 +27,7 @@ use crate::server::status::{Parsed, field_error};
 
 /// Maximum number of open spans in a table. The oldest ones end first.
 const SPAN_LIMIT: usize = 4096;
-/// A span that is open for this long ends as failed, because no response will arrive.
+/// A span that is open for this long is marked as failed, because no response will arrive.
 const SPAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A span that all clones share and that ends when the last one is dropped. It is empty if traces

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 const DAY_MS: u64 = 86_400_000;
 
-/// A whole number, written as one or as decimal text.
+/// Reads an unsigned integer from a JSON number or a decimal string.
 pub fn number(value: &Value) -> Option<u64> {
     match value {
         Value::Number(number) => number.as_u64(),
@@ -17,7 +17,7 @@ pub fn number(value: &Value) -> Option<u64> {
     }
 }
 
-/// A whole number in a field.
+/// Reads an unsigned integer from a field.
 pub fn field(view: &Value, name: &str) -> Option<u64> {
     number(view.get(name)?)
 }
@@ -45,10 +45,10 @@ pub fn hash(value: &(impl Hash + ?Sized)) -> u64 {
     hasher.finish()
 }
 
-/// The time of day, as `12:34:56.789`, of UTC.
+/// Formats the time of day in UTC, as `12:34:56.789`.
 pub fn clock(at: u64) -> String {
-    let of_day = at % DAY_MS;
-    let (seconds, ms) = (of_day / 1_000, of_day % 1_000);
+    let ms_of_day = at % DAY_MS;
+    let (seconds, ms) = (ms_of_day / 1_000, ms_of_day % 1_000);
     let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
     format!("{hours:02}:{minutes:02}:{:02}.{ms:03}", seconds % 60)
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::Observation;
 use super::fields::hash;
 
-/// The most nodes of a system.
+/// The maximum number of nodes of a system.
 pub const NODES_LIMIT: usize = 4_096;
 const KEY_LIMIT: usize = 600;
 /// Milliseconds after which a process with the same start time is certainly the same process, and
@@ -36,7 +36,7 @@ struct Process {
     /// The hash of the last view.
     view: Option<u64>,
     /// When this process last reported a different view.
-    viewed: Option<u64>,
+    view_changed_at: Option<u64>,
 }
 
 /// The processes of a system, by node.
@@ -56,18 +56,18 @@ impl Processes {
             reachable,
             faulty,
             view: None,
-            viewed: None,
+            view_changed_at: None,
         });
         let process = !is_known || known.started != started;
         let condition = (known.reachable, known.faulty) != (reachable, faulty);
         (known.started, known.reachable, known.faulty) = (started, reachable, faulty);
         if process {
-            known.viewed = None;
+            known.view_changed_at = None;
         }
         let hash = node.view.map(hash);
         let view = reachable && hash.is_some() && hash != known.view;
         if view {
-            (known.view, known.viewed) = (hash, Some(at));
+            (known.view, known.view_changed_at) = (hash, Some(at));
         }
         Some(Changes { process, condition, view })
     }
@@ -82,13 +82,14 @@ impl Processes {
         self.0.get(key)?.started
     }
 
-    /// Whether some process ran at the time `seen` and still ran at the time `started`, so that
-    /// what happened at both times belongs to one cluster.
+    /// Whether one process was running both at the time `seen` and at the later time `started`.
+    /// Observations from both times then belong to the same cluster.
     pub fn has_witness(&self, seen: u64, started: u64) -> bool {
         self.0.values().any(|process| {
-            let ran = process.started.is_some_and(|start| is_surely_running(start, seen));
-            let runs = process.viewed.is_some_and(|viewed| is_surely_running(started, viewed));
-            ran && runs
+            let ran_before = process.started.is_some_and(|start| is_surely_running(start, seen));
+            let ran_after =
+                process.view_changed_at.is_some_and(|at| is_surely_running(started, at));
+            ran_before && ran_after
         })
     }
 }

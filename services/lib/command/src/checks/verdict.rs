@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-/// The most pieces of evidence; the first ones are kept.
+/// The maximum number of pieces of evidence; the first ones are kept.
 const EVIDENCE_LIMIT: usize = 5;
-/// The most characters of a piece of evidence.
+/// The maximum number of characters of a piece of evidence.
 const TEXT_LIMIT: usize = 400;
 /// Milliseconds between two reports in which only the number of observations has changed.
 const COUNT_INTERVAL_MS: u64 = 1_000;
@@ -86,8 +86,9 @@ impl Verdict {
     /// Returns the guarantee if it has changed since the last report.
     pub(super) fn take_update(&mut self, at: u64) -> Option<Guarantee> {
         let (checked, last) = self.reported;
-        let counted = checked != self.guarantee.checked && COUNT_INTERVAL_MS <= at.abs_diff(last);
-        if !self.changed && !counted {
+        let is_count_due =
+            checked != self.guarantee.checked && COUNT_INTERVAL_MS <= at.abs_diff(last);
+        if !self.changed && !is_count_due {
             return None;
         }
         (self.changed, self.reported) = (false, (self.guarantee.checked, at));

@@ -89,21 +89,21 @@ fn timers_do_not_wait_for_the_disk() {
 
 #[test]
 fn stalled_sync_takes_longer_than_others() {
-    let mut lengths = BTreeSet::new();
+    let mut durations = BTreeSet::new();
     for seed in 0..200 {
         let mut simulator = Simulator::new(seed, [N1], Stub::new);
         let profile = FaultProfile { stall_probability: 0.5, max_sync: ms(500), ..slow(10) };
         simulator.set_fault_profile(profile);
         simulator.request(N1, persist);
         let notifications = run(&mut simulator, 1_000);
-        lengths.insert(notifications[0].0);
+        durations.insert(notifications[0].0);
     }
-    assert!(50 < lengths.len() && lengths.first() == Some(&10), "{lengths:?}");
-    assert!(lengths.last().is_some_and(|last| (400..=500).contains(last)), "{lengths:?}");
+    assert!(50 < durations.len() && durations.first() == Some(&10), "{durations:?}");
+    assert!(durations.last().is_some_and(|last| (400..=500).contains(last)), "{durations:?}");
 }
 
 /// Crashes a node with three unsynced records.
-fn crash_while_three_wait(simulator: &mut Simulator<Stub>) {
+fn crash_with_three_unsynced_records(simulator: &mut Simulator<Stub>) {
     simulator.request(N1, persist);
     simulator.request_at(ms(2), N1, |out| {
         out.persist(2);
@@ -113,43 +113,43 @@ fn crash_while_three_wait(simulator: &mut Simulator<Stub>) {
     });
     assert_eq!(run(simulator, 5), []);
     simulator.crash(N1);
-    assert_eq!(run(simulator, 100), [], "waiting effects are performed");
+    assert_eq!(run(simulator, 100), [], "waiting effects are not performed");
     assert_eq!(inputs(simulator, N2), [""; 0]);
 }
 
 #[test]
 fn any_prefix_of_unsynced_records_may_survive_a_crash() {
-    let mut survivors = BTreeSet::new();
+    let mut survivor_counts = BTreeSet::new();
     for seed in 0..100 {
         let mut simulator = stubs(seed, 10);
-        crash_while_three_wait(&mut simulator);
-        let left = simulator.records(N1).to_vec();
-        assert_eq!(left, [1, 2, 3][..left.len()]);
-        assert_eq!(simulator.counts().lost_records, 3 - left.len() as u64);
-        survivors.insert(left.len());
+        crash_with_three_unsynced_records(&mut simulator);
+        let surviving = simulator.records(N1).to_vec();
+        assert_eq!(surviving, [1, 2, 3][..surviving.len()]);
+        assert_eq!(simulator.counts().lost_records, 3 - surviving.len() as u64);
+        survivor_counts.insert(surviving.len());
 
         simulator.start(N1);
         run(&mut simulator, 200);
-        assert_eq!(simulator.node(N1).map(Stub::records), Some(&left[..]));
+        assert_eq!(simulator.node(N1).map(Stub::records), Some(&surviving[..]));
     }
-    assert_eq!(survivors, BTreeSet::from([0, 1, 2, 3]));
+    assert_eq!(survivor_counts, BTreeSet::from([0, 1, 2, 3]));
 }
 
 #[test]
 fn first_lost_record_may_be_torn() {
-    let mut left = BTreeSet::new();
+    let mut surviving = BTreeSet::new();
     for seed in 0..100 {
         let mut simulator = stubs(seed, 10);
         simulator.set_torn_write(|record, _| (*record != 2).then_some(10 * record));
-        crash_while_three_wait(&mut simulator);
+        crash_with_three_unsynced_records(&mut simulator);
         let records = simulator.records(N1).to_vec();
         let torn = records.iter().filter(|record| 10 <= **record).count() as u64;
         assert_eq!(simulator.counts().torn_records, torn);
-        left.insert(records);
+        surviving.insert(records);
     }
     // A torn record 2 leaves nothing.
     let all = [vec![10], vec![1], vec![1, 2, 30], vec![1, 2, 3]];
-    assert_eq!(left, BTreeSet::from(all));
+    assert_eq!(surviving, BTreeSet::from(all));
 }
 
 #[test]

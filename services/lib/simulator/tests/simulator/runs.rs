@@ -30,7 +30,7 @@ fn trace(seed: u64, profile: FaultProfile) -> String {
 }
 
 #[test]
-fn each_seed_has_one_trace_of_its_own() {
+fn same_seed_repeats_its_trace_and_other_seeds_differ() {
     let mut traces = BTreeSet::new();
     for seed in 0..20 {
         let first = trace(seed, FaultProfile::harsh());

@@ -33,7 +33,7 @@ pub struct Figure {
 }
 
 impl Figure {
-    /// A figure of ours; `None` if only the peer is measured.
+    /// Creates a figure. `ours` is `None` if only the peer is measured.
     pub fn new(what: impl Into<String>, unit: &'static str, ours: impl Into<Option<f64>>) -> Self {
         let (what, ours) = (what.into(), ours.into());
         Self { what, unit, ours, peer: None, ratio: None, goal: None, stretch_goal: None }

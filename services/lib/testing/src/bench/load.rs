@@ -20,13 +20,13 @@ pub struct Tally {
     pub seconds: f64,
     /// Complete responses.
     pub completed: u64,
-    /// Responses in which the part of a process is missing.
+    /// Responses that lack the result of some process.
     pub partial: u64,
     /// Requests that were rejected because of a limit.
     pub rejected: u64,
     /// Requests that failed for any other reason.
     pub failed: u64,
-    /// The reason of the first failure.
+    /// The reason for the first failure.
     pub failure: Option<String>,
     /// From each request to its complete response, in microseconds.
     pub latencies: Vec<u32>,
@@ -35,12 +35,12 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Adds up the results of clients that stop after `length`.
+    /// Adds up the results of clients that stop after `duration`.
     ///
     /// # Errors
     ///
     /// When a request times out, or no response is complete.
-    pub async fn collect(mut clients: JoinSet<Self>, length: Duration) -> anyhow::Result<Self> {
+    pub async fn collect(mut clients: JoinSet<Self>, duration: Duration) -> anyhow::Result<Self> {
         let mut tally = Self::default();
         let draining = async {
             while let Some(one) = clients.join_next().await {
@@ -48,13 +48,13 @@ impl Tally {
             }
             anyhow::Ok(())
         };
-        let drained = tokio::time::timeout(length + DRAIN_DEADLINE, draining).await;
+        let drained = tokio::time::timeout(duration + DRAIN_DEADLINE, draining).await;
         drained.with_context(|| {
             format!("requests still pending {DRAIN_DEADLINE:?} after the round")
         })??;
-        tally.seconds = length.as_secs_f64();
+        tally.seconds = duration.as_secs_f64();
         let reason = tally.failure.as_deref().unwrap_or("no response was complete");
-        ensure!(tally.completed > 0, "no request completed in {length:?}: {reason}");
+        ensure!(tally.completed > 0, "no request completed in {duration:?}: {reason}");
         Ok(tally)
     }
 

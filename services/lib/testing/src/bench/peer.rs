@@ -98,7 +98,7 @@ pub fn start(name: &str, arguments: &[String]) -> anyhow::Result<Process> {
     Process::start(name, command)
 }
 
-/// Ends this process when its standard input closes, because its parent has died then.
+/// Exits this process when its standard input closes, which means that its parent has died.
 pub fn exit_with_parent() -> anyhow::Result<()> {
     let watch = || {
         let mut stdin = io::stdin().lock();
@@ -128,8 +128,8 @@ impl Relay {
         Ok(client.forward(compat::Request { payload, hops }).await?.into_inner())
     }
 
-    /// Forwards along the path in the request. The response names the processes that it passed, the
-    /// last one first.
+    /// Forwards along the path in the request. The response names the processes that it visited,
+    /// the last one first.
     async fn route(&self, request: compat::Request) -> Result<compat::Response, Status> {
         let compat::Request { payload, mut hops } = request;
         let mut response = match hops.pop().map(|next| next.parse::<usize>()) {
@@ -149,15 +149,15 @@ impl Relay {
         let name = &*self.name;
         let is_first = hops.is_empty();
         hops.push(name.to_owned());
-        let mut passed = vec![name.to_owned()];
+        let mut visited = vec![name.to_owned()];
         let mut result = match self.next.len() {
             0 => {
                 let result = format!("{name}-processed");
-                return Ok(compat::Response { result, hops: passed });
+                return Ok(compat::Response { result, hops: visited });
             }
             1 => {
                 let response = self.forward_to(0, payload, hops).await?;
-                passed.extend(response.hops);
+                visited.extend(response.hops);
                 format!("{name}|{}", response.result)
             }
             _ => {
@@ -165,14 +165,14 @@ impl Relay {
                     self.forward_to(0, payload.clone(), hops.clone()),
                     self.forward_to(1, payload, hops),
                 )?;
-                passed.extend(first.hops.into_iter().chain(second.hops));
+                visited.extend(first.hops.into_iter().chain(second.hops));
                 format!("{name}|{};{}", first.result, second.result)
             }
         };
         if !is_first {
             result.push_str(&format!(";{name}-processed"));
         }
-        Ok(compat::Response { result, hops: passed })
+        Ok(compat::Response { result, hops: visited })
     }
 }
 

@@ -46,7 +46,7 @@ impl Process {
         self.process.child.id()
     }
 
-    /// Fails when the process has ended.
+    /// Fails if the process has exited.
     pub fn ensure_running(&mut self) -> anyhow::Result<()> {
         if let Some(status) = self.process.child.try_wait()? {
             bail!("{} ended with {status}; its last lines:\n{}", self.name, self.last_lines());
@@ -54,7 +54,7 @@ impl Process {
         Ok(())
     }
 
-    /// Fails when the process has ended, or has been starting for too long.
+    /// Fails if the process has exited, or has been starting for too long.
     pub fn ensure_starting(&mut self) -> anyhow::Result<()> {
         self.ensure_running()?;
         if self.started.elapsed() >= START_DEADLINE {
@@ -109,7 +109,7 @@ impl Process {
 
     /// Sends SIGKILL without waiting.
     pub fn kill(&mut self) {
-        // The process may have ended already.
+        // The process may have exited already.
         let _ = self.process.child.kill();
     }
 

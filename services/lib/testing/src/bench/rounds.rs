@@ -10,7 +10,7 @@ use super::process::Process;
 use super::spread::Spread;
 use super::usage;
 
-/// A core counts as saturated from this share on, because the kernel uses the rest.
+/// A core counts as saturated at this utilisation or above, because the kernel uses the rest.
 const SATURATED: f64 = 0.9;
 
 /// The rounds of one load.
@@ -23,7 +23,7 @@ pub struct Rounds {
 }
 
 impl Rounds {
-    /// No round yet, of a load on these servers.
+    /// Creates an empty series of rounds for a load on these servers.
     pub fn new(servers: &[Process]) -> Self {
         let servers: Vec<_> = servers.iter().map(|it| (it.name().to_owned(), it.pid())).collect();
         let used = vec![Duration::ZERO; servers.len() + 2];

@@ -67,15 +67,15 @@ pub fn cpu_time_in_ticks(pid: u32) -> anyhow::Result<Duration> {
 }
 
 /// Watches processes for a while, and returns how much of one core they use together, in percent.
-pub async fn cpu_percent(processes: &[Process], length: Duration) -> anyhow::Result<f64> {
+pub async fn cpu_percent(processes: &[Process], duration: Duration) -> anyhow::Result<f64> {
     let used = || processes.iter().map(|one| cpu_time(one.pid())).sum::<anyhow::Result<Duration>>();
     let (before, started) = (used()?, Instant::now());
-    tokio::time::sleep(length).await;
+    tokio::time::sleep(duration).await;
     let used = used()?.saturating_sub(before);
     Ok(used.as_secs_f64() / started.elapsed().as_secs_f64() * 100.0)
 }
 
-/// The sum over the living threads, which is wrong for a process that ends threads.
+/// Sums the CPU time of the running threads, so it misses threads that have exited.
 fn scheduled_time(pid: u32) -> Option<Duration> {
     let mut nanos = 0;
     for thread in fs::read_dir(format!("/proc/{pid}/task")).ok()? {

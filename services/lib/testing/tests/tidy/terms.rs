@@ -2,7 +2,7 @@
 
 /// Words to avoid, and what to write instead. They match in any case, also as a plural and inside
 /// an identifier.
-const REPLACED: [(&str, &str); 32] = [
+const REPLACED: [(&str, &str); 31] = [
     ("ballot", "hard state or vote"),
     ("bereft", "lost its leader"),
     ("diary", "event log"),
@@ -21,7 +21,6 @@ const REPLACED: [(&str, &str); 32] = [
     ("mend", "heal"),
     ("mended", "healed"),
     ("old client", "legacy client"),
-    ("ordinal", "sequence number"),
     ("original lab", "the course document"),
     ("patience", "timeout or deadline"),
     ("processor time", "CPU time"),

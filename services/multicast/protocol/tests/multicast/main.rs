@@ -29,7 +29,7 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
 
 /// A fast network with several partitions and crashes per second.
 fn unstable() -> FaultProfile {
-    let rate = |between, lasting| FaultRate { interval: ms(between), duration: ms(lasting) };
+    let rate = |interval, duration| FaultRate { interval: ms(interval), duration: ms(duration) };
     FaultProfile {
         latency: ms(1)..=ms(8),
         spike_probability: 0.02,
@@ -44,13 +44,14 @@ fn unstable() -> FaultProfile {
     }
 }
 
-/// Runs one simulation for each seed. With `is_limited`, crashes leave a majority with its state.
-fn run(name: &str, faults: &FaultProfile, is_limited: bool, count: u64) {
+/// Runs one simulation for each seed. With `keeps_majority`, crashes leave a majority with its
+/// state.
+fn run(name: &str, faults: &FaultProfile, keeps_majority: bool, count: u64) {
     let mut totals = Totals::new();
     let mut failed = Vec::new();
     for seed in seeds(count) {
         let run = || {
-            let mut simulation = Simulation::new(seed, faults.clone(), is_limited);
+            let mut simulation = Simulation::new(seed, faults.clone(), keeps_majority);
             if variable("MULTICAST_TRACE").is_some() {
                 simulation.simulator.start_trace();
             }
@@ -63,8 +64,8 @@ fn run(name: &str, faults: &FaultProfile, is_limited: bool, count: u64) {
         };
         match run() {
             Ok(counts) => {
-                for (what, count) in counts {
-                    *totals.entry(what).or_default() += count;
+                for (event, count) in counts {
+                    *totals.entry(event).or_default() += count;
                 }
             }
             Err(_) => failed.push(seed),
@@ -73,9 +74,10 @@ fn run(name: &str, faults: &FaultProfile, is_limited: bool, count: u64) {
     eprintln!("{name}: {totals:?}");
     assert!(failed.is_empty(), "{name}: seeds {failed:?}");
     if variable("MULTICAST_SEEDS").is_none() {
-        let all = ["delivered", "confirmed", "retried", "views", "skipped", "no quorum", "crashes"];
-        for what in all {
-            assert!(totals.get(what) > Some(&10), "{name}: {what}: {totals:?}");
+        let expected =
+            ["delivered", "confirmed", "retried", "views", "skipped", "no quorum", "crashes"];
+        for event in expected {
+            assert!(totals.get(event) > Some(&10), "{name}: {event}: {totals:?}");
         }
     }
 }
@@ -86,7 +88,7 @@ fn guarantees_hold_with_mild_faults() {
 }
 
 #[test]
-fn guarantees_hold_with_extreme_faults() {
+fn guarantees_hold_with_harsh_faults() {
     run("harsh", &FaultProfile::harsh(), true, 150);
 }
 

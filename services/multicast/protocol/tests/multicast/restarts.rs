@@ -24,7 +24,7 @@ fn receive(node: &mut Multicast, from: NodeId, message: Message) -> Vec<Message>
 }
 
 /// The incarnations of n1, n2 and n3.
-fn known(incarnations: [u64; 3]) -> CrashVector {
+fn crash_vector(incarnations: [u64; 3]) -> CrashVector {
     ALL.into_iter().zip(incarnations).collect()
 }
 
@@ -34,7 +34,7 @@ fn proposal(incarnation: u64) -> (Multicast, ViewId) {
     for (sequence, from) in [(1, ALL[1]), (1, ALL[2]), (2, ALL[1]), (2, ALL[2])] {
         let heartbeat = Heartbeat {
             sequence,
-            crash_vector: known([incarnation, 10, 10]),
+            crash_vector: crash_vector([incarnation, 10, 10]),
             receives_from: BTreeSet::from(ALL),
             view: ViewId::NONE,
             promised: ViewId::NONE,
@@ -57,7 +57,7 @@ fn after_replies(replies: [[u64; 2]; 2]) -> (Multicast, bool) {
     for (from, [second, third]) in ALL[1..].iter().zip(replies) {
         let state = DoViewChange {
             view,
-            crash_vector: known([10, second, third]),
+            crash_vector: crash_vector([10, second, third]),
             last_normal: ViewId::NONE,
             clock: Clock(0),
             delivered: Timestamp::ZERO,
@@ -91,7 +91,7 @@ fn replaced_member_counts_as_restarted() {
     assert_eq!(node.view().phase, Phase::Member);
     let heartbeat = Heartbeat {
         sequence: 3,
-        crash_vector: known([20, 10, 10]),
+        crash_vector: crash_vector([20, 10, 10]),
         receives_from: BTreeSet::from(ALL),
         view,
         promised: view,

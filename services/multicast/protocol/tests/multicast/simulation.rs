@@ -30,7 +30,7 @@ struct Process {
 pub(crate) struct Simulation {
     pub(crate) simulator: Simulator<Multicast>,
     /// Whether crashes leave a majority with its state.
-    is_limited: bool,
+    keeps_majority: bool,
     size: u64,
     next_crash: Duration,
     /// Nodes that crash in their next step.
@@ -78,7 +78,7 @@ pub(crate) fn config(me: NodeId, nodes: u64, incarnation: u64) -> Config {
 }
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, faults: FaultProfile, is_limited: bool) -> Self {
+    pub(crate) fn new(seed: u64, faults: FaultProfile, keeps_majority: bool) -> Self {
         let nodes = 3 + seed % 3;
         let history_limit = if seed.is_multiple_of(2) { 5_000 } else { 1 << 20 };
         let mut starts = 0;
@@ -87,11 +87,11 @@ impl Simulation {
             Multicast::new(Config { history_limit, ..config(me, nodes, starts * 1_000) })
         };
         let mut simulator = Simulator::new(seed, (1..=nodes).map(NodeId), make);
-        let crashes = faults.crashes.filter(|_| !is_limited);
+        let crashes = faults.crashes.filter(|_| !keeps_majority);
         simulator.set_fault_profile(FaultProfile { crashes, ..faults });
         Self {
             simulator,
-            is_limited,
+            keeps_majority,
             size: nodes,
             next_crash: ms(700),
             crashing: BTreeSet::new(),
@@ -166,22 +166,24 @@ impl Simulation {
         }
         let previous = std::mem::replace(&mut process.last, batch.timestamp);
         let me = Process { node, incarnation: process.incarnation };
-        let (known, by) = self.order.entry(previous).or_insert_with(|| (batch.clone(), [].into()));
+        let (known, delivered_by) =
+            self.order.entry(previous).or_insert_with(|| (batch.clone(), [].into()));
         if *known != batch {
             let is_alive = |process: &Process| {
                 let node = self.simulator.node(process.node);
                 node.is_some_and(|node| node.incarnation() == process.incarnation)
             };
-            let disagree = by.iter().filter(|process| self.is_limited || is_alive(process));
+            let disagree =
+                delivered_by.iter().filter(|process| self.keeps_majority || is_alive(process));
             let disagree = disagree.collect::<Vec<_>>();
             assert!(
                 disagree.is_empty(),
                 "after {previous:?} {node} delivers {batch:?}, and {disagree:?} {known:?}"
             );
             *self.totals.entry("lost").or_default() += 1;
-            (*known, *by) = (batch, [].into());
+            (*known, *delivered_by) = (batch, [].into());
         }
-        by.insert(me);
+        delivered_by.insert(me);
         self.latest = self.latest.max(process.last);
     }
 
@@ -210,10 +212,10 @@ impl Simulation {
         }
     }
 
-    /// Crashes a node if a majority has its state without it, or starts one that is down.
+    /// Crashes a node if the other nodes with state are a majority, or starts one that is down.
     fn crash_or_start(&mut self) {
         let now = self.simulator.now();
-        if now < self.next_crash || !self.is_limited {
+        if now < self.next_crash || !self.keeps_majority {
             return;
         }
         self.next_crash = now + ms(self.simulator.random().random_range(0..600));
@@ -249,7 +251,7 @@ impl Simulation {
         for author in &self.authors {
             assert_eq!(author.sent, author.confirmed, "a post is not confirmed");
         }
-        if self.is_limited {
+        if self.keeps_majority {
             let mut confirmed = vec![0; self.authors.len()];
             let mut at = Timestamp::ZERO;
             while let Some((batch, _)) = self.order.get(&at) {

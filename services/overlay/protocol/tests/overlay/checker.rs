@@ -60,8 +60,8 @@ impl Checker<'_> {
                 assert!(passed.contains(&parent), "{parent} was visited before");
                 assert!(self.topology.process(parent).neighbours.contains(&visit.process));
             }
-            let works = self.topology.process(visit.process).role == Role::Worker;
-            assert_eq!(visit.part.is_some(), works, "only workers process a part");
+            let is_worker = self.topology.process(visit.process).role == Role::Worker;
+            assert_eq!(visit.part.is_some(), is_worker, "only workers process a part");
         }
     }
 
@@ -89,9 +89,9 @@ impl Checker<'_> {
         let named = &visited | &self.missing();
         assert!(named.contains(&self.me), "{:?}", self.report);
         for (process, parent) in self.expected() {
-            let is_behind = !visited.contains(&parent);
+            let is_behind_missing = !visited.contains(&parent);
             assert!(
-                named.contains(&process) || is_behind || self.may_be_idle(),
+                named.contains(&process) || is_behind_missing || self.may_be_idle(),
                 "{process} is silently absent: {:?}",
                 self.report
             );
@@ -120,11 +120,11 @@ impl Checker<'_> {
             let detour = self.report.detours.iter().find(|detour| detour.team == team);
             let mut leaders = vec![self.me];
             if self.topology.process(self.me).role == Role::Leader {
-                leaders = self.next(self.me, Role::TeamLeader, team).collect();
+                leaders = self.neighbours(self.me, Role::TeamLeader, team).collect();
                 expected.extend(leaders.iter().map(|&leader| (leader, self.me)));
             }
             for leader in leaders {
-                expected.extend(self.next(leader, Role::Worker, team).map(|worker| {
+                expected.extend(self.neighbours(leader, Role::Worker, team).map(|worker| {
                     let parent = detour.map_or(leader, |detour| detour.through);
                     // Processes that a detour cannot reach must be named as missing.
                     let is_reached = self.topology.process(parent).neighbours.contains(&worker);
@@ -135,10 +135,10 @@ impl Checker<'_> {
         expected
     }
 
-    fn next(&self, of: NodeId, role: Role, team: Team) -> impl Iterator<Item = NodeId> {
+    fn neighbours(&self, process: NodeId, role: Role, team: Team) -> impl Iterator<Item = NodeId> {
         let info = move |id: &NodeId| self.topology.process(*id);
-        let fits = move |id: &NodeId| info(id).role == role && info(id).team == team;
-        self.topology.process(of).neighbours.iter().copied().filter(fits)
+        let matches = move |id: &NodeId| info(id).role == role && info(id).team == team;
+        self.topology.process(process).neighbours.iter().copied().filter(matches)
     }
 
     fn check_detours(&self) {
@@ -154,7 +154,7 @@ impl Checker<'_> {
             assert!(self.visited().contains(&through) || self.missing().contains(&through));
         }
         // A team leader forwards to neighbours of the other team without a detour, if the client
-        // wants it.
+        // requests that team.
         if self.topology.process(self.me).role == Role::Leader {
             for visit in self.report.visits.iter().skip(1) {
                 let team = self.topology.process(visit.process).team;
@@ -168,8 +168,8 @@ impl Checker<'_> {
     }
 
     fn check_text(&self) {
-        let parts = self.report.missing.iter().any(|missing| missing.part.is_some());
-        assert!(!parts && self.report.count == WordCount::default());
+        let has_missing_part = self.report.missing.iter().any(|missing| missing.part.is_some());
+        assert!(!has_missing_part && self.report.count == WordCount::default());
         assert!(self.report.subtrees.is_empty());
         let text = self.text(self.me).unwrap_or_default();
         assert_eq!(self.report.text, text, "the text follows the visits");

@@ -42,10 +42,12 @@ fn responses_and_cancellations_from_other_processes_are_ignored() {
         Some((to, request_id))
     });
     let subrequests: Vec<_> = sent.collect();
-    let [(B, of_b), (E, of_e)] = subrequests[..] else { panic!("{subrequests:?}") };
+    let [(B, b_request), (E, e_request)] = subrequests[..] else { panic!("{subrequests:?}") };
     let ignored = leader.view().totals.ignored;
     let response = |request_id| Message::Response { request_id, outcome: Ok(Report::default()) };
-    for (from, request_id) in [(B, of_e), (E, of_b), (C, of_b), (B, RequestId(of_b.0 ^ 1))] {
+    for (from, request_id) in
+        [(B, e_request), (E, b_request), (C, b_request), (B, RequestId(b_request.0 ^ 1))]
+    {
         let effects = step(&mut leader, Input::Message(from, response(request_id)));
         assert!(effects.is_empty(), "{from} {request_id:?}");
         assert!(step(&mut leader, Input::Message(from, Message::Cancel(RequestId(1)))).is_empty());
@@ -82,11 +84,13 @@ fn team_leader_without_workers_reports_the_part_as_missing() {
         neighbours: neighbours.to_vec(),
     };
     let leader = info("A", Role::Leader, &[B]);
-    let alone = info("B", Role::TeamLeader, &[A]);
-    let mut alone = process(B, Topology { processes: [(A, leader), (B, alone)].into() });
+    let team_leader = info("B", Role::TeamLeader, &[A]);
+    let mut team_leader =
+        process(B, Topology { processes: [(A, leader), (B, team_leader)].into() });
     let task = task(Operation::WordCount);
     let range = task.part.range();
-    let effects = step(&mut alone, Input::Request(Request::Forward(RequestId(1), task, vec![])));
+    let effects =
+        step(&mut team_leader, Input::Request(Request::Forward(RequestId(1), task, vec![])));
     let names_part = |effect: &Effect<Overlay>| {
         matches!(effect, Effect::Notify(Notification::Completed(_, report))
             if report.missing.len() == 1 && report.missing[0].part == Some(range))

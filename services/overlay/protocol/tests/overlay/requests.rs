@@ -31,7 +31,7 @@ pub(crate) fn random_requests(
     let topology = Topology::two_hosts();
     let text = text(random);
     let mut at = Duration::ZERO;
-    let mut request: Vec<ClientRequest> = (0..count)
+    let mut requests: Vec<ClientRequest> = (0..count)
         .map(|number| {
             if random.random_bool(0.4) {
                 at = random.random_range(Duration::ZERO..=within);
@@ -39,8 +39,8 @@ pub(crate) fn random_requests(
             random_request(number, at, &topology, &text, random)
         })
         .collect();
-    request.sort_by_key(|request| request.at);
-    request
+    requests.sort_by_key(|request| request.at);
+    requests
 }
 
 fn random_request(
@@ -85,8 +85,8 @@ fn random_request(
 /// Returns the teams that a client can request from a process.
 fn teams(topology: &Topology, process: NodeId) -> Vec<Teams> {
     let served = Team::ALL.into_iter().filter(|&team| topology.serves(process, team));
-    let own = topology.served_by_default(process);
-    served.map(Teams::from).chain([own]).collect()
+    let default = topology.served_by_default(process);
+    served.map(Teams::from).chain([default]).collect()
 }
 
 /// Returns 100,000 bytes. The last thousand are words, sometimes with a very long one.
@@ -126,7 +126,7 @@ pub(crate) fn count(bytes: &[u8]) -> WordCount {
     WordCount { lines, words: words.count() as u64, bytes: bytes.len() as u64 }
 }
 
-/// Computes a simple replacement for a digest.
+/// Computes a cheap stand-in for a digest.
 pub(crate) fn value(range: Range, bytes: &[u8]) -> [u8; 32] {
     let mut value = [0; 32];
     value[..8].copy_from_slice(&range.offset.to_le_bytes());

@@ -34,7 +34,7 @@ pub(crate) struct Run {
     responses: BTreeMap<RequestId, Report>,
     /// The longest time that each process may have been paused.
     paused_time: BTreeMap<NodeId, Duration>,
-    seen: Duration,
+    last_step_at: Duration,
     pauses: u64,
     paused: BTreeSet<NodeId>,
     pub(crate) outcomes: Outcomes,
@@ -45,15 +45,15 @@ pub(crate) type Outcomes = BTreeMap<&'static str, u64>;
 
 struct OpenRequest {
     request: ClientRequest,
-    /// How long its process had been paused before.
+    /// The total pause time of its process when the request was sent.
     paused_time: Duration,
 }
 
 impl Run {
     /// Creates processes and clients with random settings.
     pub(crate) fn new(seed: u64, profile: FaultProfile) -> Self {
-        let mut draw = Simulator::<Overlay>::new(seed, [], |_, _, _| unreachable!("no nodes"));
-        let random = draw.random();
+        let mut seeder = Simulator::<Overlay>::new(seed, [], |_, _, _| unreachable!("no nodes"));
+        let random = seeder.random();
         let is_fast = random.random_bool(0.5);
         let config = Config {
             me: NodeId(1),
@@ -62,9 +62,9 @@ impl Run {
             heartbeat: ms(if is_fast { 100 } else { 500 }),
             failure_timeout: ms(if is_fast { 400 } else { 2_000 }),
         };
-        let each = config.clone();
+        let base_config = config.clone();
         let make = move |me, _, seed| {
-            let config = Config { me, ..each.clone() };
+            let config = Config { me, ..base_config.clone() };
             Overlay::new(config, Topology::two_hosts(), &mut StdRng::seed_from_u64(seed))
         };
         let mut simulator = Simulator::new(seed, (1..=6).map(NodeId), make);
@@ -76,7 +76,7 @@ impl Run {
             open: BTreeMap::new(),
             responses: BTreeMap::new(),
             paused_time: (1..=6).map(|id| (NodeId(id), Duration::ZERO)).collect(),
-            seen: Duration::ZERO,
+            last_step_at: Duration::ZERO,
             pauses: 0,
             paused: BTreeSet::new(),
             outcomes: Outcomes::new(),
@@ -176,7 +176,7 @@ impl Run {
     fn run_until(&mut self, until: Duration) {
         while let Some(step) = self.simulator.step_until(until) {
             self.update_pause_times(step.now);
-            self.react(step);
+            self.on_step(step);
         }
         self.update_pause_times(until);
     }
@@ -187,18 +187,18 @@ impl Run {
         for (id, paused_time) in &mut self.paused_time {
             let paused = self.simulator.is_paused(*id);
             if self.pauses < pauses || paused || self.paused.contains(id) {
-                *paused_time += now - self.seen;
+                *paused_time += now - self.last_step_at;
             }
         }
         let paused = self.paused_time.keys().copied().filter(|id| self.simulator.is_paused(*id));
-        (self.seen, self.pauses, self.paused) = (now, pauses, paused.collect());
+        (self.last_step_at, self.pauses, self.paused) = (now, pauses, paused.collect());
     }
 
     fn count(&mut self, outcome: &'static str, number: u64) {
         *self.outcomes.entry(outcome).or_default() += number;
     }
 
-    /// Checks that the limits are kept, and that requests wait or are rejected only at them.
+    /// Checks that the limits are kept, and that requests are queued or rejected only at a limit.
     fn check_limits(&self, step: &Step<Overlay>) {
         let Some(process) = self.simulator.node(step.node) else { return };
         let view = process.view();
@@ -212,12 +212,12 @@ impl Run {
         assert!(!has_rejected || (active, queued) == (active_limit, queue_limit), "{view:?}");
     }
 
-    fn react(&mut self, step: Step<Overlay>) {
+    fn on_step(&mut self, step: Step<Overlay>) {
         self.check_limits(&step);
         for notification in step.notifications {
             match notification {
                 Notification::Completed(request_id, report) => {
-                    let request = self.end(request_id, step.now);
+                    let request = self.finish_request(request_id, step.now);
                     let topology = Topology::two_hosts();
                     check_report(&topology, request.process, &request.task, &request.hops, &report);
                     let is_complete = report.missing.is_empty();
@@ -227,11 +227,11 @@ impl Run {
                 }
                 Notification::Rejected(request_id, _) => {
                     self.count("rejected", 1);
-                    self.end(request_id, step.now);
+                    self.finish_request(request_id, step.now);
                 }
                 Notification::Expired(request_id) => {
                     self.count("expired", 1);
-                    self.end(request_id, step.now);
+                    self.finish_request(request_id, step.now);
                 }
                 Notification::Work(request_id, operation, part) => {
                     self.work(step.node, request_id, operation, &part);
@@ -247,7 +247,7 @@ impl Run {
     }
 
     /// Checks that a client got one outcome in time. Returns its request.
-    fn end(&mut self, request_id: RequestId, now: Duration) -> ClientRequest {
+    fn finish_request(&mut self, request_id: RequestId, now: Duration) -> ClientRequest {
         let open = self.open.remove(&request_id).expect("a request gets only one response");
         let OpenRequest { request, paused_time, .. } = open;
         let paused_time = self.paused_time[&request.process] - paused_time;
@@ -257,17 +257,17 @@ impl Run {
         request
     }
 
-    /// Simulates the time that a worker needs. Some never finish.
+    /// Simulates the time that a worker needs. Some work never finishes.
     fn work(&mut self, node: NodeId, request_id: RequestId, operation: Operation, part: &Part) {
         let random = self.simulator.random();
-        if random.random_bool(0.05) && self.seen < DURATION {
+        if random.random_bool(0.05) && self.last_step_at < DURATION {
             return;
         }
         let slow = random.random_bool(0.2);
         let duration = ms(random.random_range(0..if slow { 1_000 } else { 50 }));
         let result = work(operation, part);
         self.simulator.request_at(
-            self.seen + duration,
+            self.last_step_at + duration,
             node,
             Request::WorkDone(request_id, result),
         );

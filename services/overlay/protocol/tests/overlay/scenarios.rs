@@ -1,11 +1,10 @@
 //! The additional commands of the overlay's scripts: clients send and cancel requests, and workers
-//! process them. The traces hide heartbeats, timers, and received messages, which they show when
-//! they are sent.
+//! process them. The traces hide heartbeats and timers, and show each message only when it is sent.
 //!
 //! | command | effect |
 //! |---|---|
 //! | `request A forward 1` | a client sends a request with the id 1 |
-//! | … `operation=arguments text="one two"` | or `digest length=65536` |
+//! | … `operation=words text="one two"` | or `digest length=65536` |
 //! | … `teams=pink detour=no timeout=500ms hops=B,E` | options of the request |
 //! | `request A cancel 1` | the client cancels the request |
 //! | `request E leave` | E starts its graceful shutdown |
@@ -125,12 +124,13 @@ impl<const ACTIVE: usize, const QUEUE: usize> OverlayScenario<ACTIVE, QUEUE> {
         let mut renamed = String::new();
         let mut rest = line;
         while let Some(at) = rest.find(['n', '#']) {
-            let inside = rest[..at].ends_with(|before: char| before.is_ascii_alphanumeric());
+            let is_inside_word =
+                rest[..at].ends_with(|before: char| before.is_ascii_alphanumeric());
             renamed.push_str(&rest[..at]);
             let digits = rest[at + 1..].find(|after: char| !after.is_ascii_digit());
             let (word, after) = rest[at..].split_at(digits.map_or(rest.len() - at, |end| end + 1));
             let number = word.strip_prefix('n').and_then(|number| number.parse().ok());
-            match number.filter(|_| !inside).map(NodeId) {
+            match number.filter(|_| !is_inside_word).map(NodeId) {
                 Some(node) => renamed.push_str(&Topology::two_hosts().process(node).name),
                 None if word.starts_with('#') && word.len() > 6 => {
                     renamed.push_str(&self.name(word))

@@ -18,8 +18,8 @@ pub(super) fn explanation(operations: &[Operation], key: &Key, dead_end: &DeadEn
     } else {
         line(&mut text, "it was absent at first; then");
     }
-    for number in &dead_end.taken[hidden..] {
-        line(&mut text, format_args!("    {}", operations[*number]));
+    for index in &dead_end.taken[hidden..] {
+        line(&mut text, format_args!("    {}", operations[*index]));
     }
     let state = match &dead_end.state {
         None => "the key is absent".to_owned(),
@@ -41,21 +41,21 @@ pub(super) fn explanation(operations: &[Operation], key: &Key, dead_end: &DeadEn
     text
 }
 
-fn list(text: &mut String, operations: &[Operation], numbers: &[usize]) {
-    for number in numbers.iter().take(LISTED_LIMIT) {
-        line(text, format_args!("    {}", operations[*number]));
+fn list(text: &mut String, operations: &[Operation], indexes: &[usize]) {
+    for index in indexes.iter().take(LISTED_LIMIT) {
+        line(text, format_args!("    {}", operations[*index]));
     }
-    if let Some(more) = numbers.len().checked_sub(LISTED_LIMIT).filter(|more| 0 < *more) {
+    if let Some(more) = indexes.len().checked_sub(LISTED_LIMIT).filter(|more| 0 < *more) {
         line(text, format_args!("    or {more} more"));
     }
 }
 
-pub(super) fn pair(operations: &[Operation], problem: &str, numbers: [usize; 2]) -> Violation {
+pub(super) fn pair(operations: &[Operation], problem: &str, indexes: [usize; 2]) -> Violation {
     let mut explanation = format!("two operations {problem}\n");
-    for number in numbers {
-        line(&mut explanation, format_args!("    {}", operations[number]));
+    for index in indexes {
+        line(&mut explanation, format_args!("    {}", operations[index]));
     }
-    let operations = numbers.map(OperationId).to_vec();
+    let operations = indexes.map(OperationId).to_vec();
     Violation { explanation, is_conclusive: true, operations }
 }
 

@@ -9,9 +9,10 @@
 //! - A read that matches the current state can be taken at once. If there is none, so can the
 //!   mutation with the next version of the timeline. Neither excludes a solution.
 //!
-//! The remaining choice is which unknown mutation produced a version without a known writer or an
-//! unreported version. Mutations that no later response distinguishes count as one choice. A path
-//! is dropped if another one reached the same state with fewer of them.
+//! The remaining choice is which unknown mutation comes next: the writer of a reported version that
+//! has no known writer, or of a version that no response reports. Mutations that no later response
+//! distinguishes count as one choice. A path is dropped if another one reached the same state with
+//! fewer unknown mutations.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::store::{Condition, Item, StoreResponse, Value};
 /// The maximum number of choices, because showing that no order exists could take forever.
 const CHOICES_LIMIT: usize = 100_000;
 
-/// The furthest point of a failed search, as operation numbers.
+/// The furthest point of a failed search, as indexes into the history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeadEnd {
     pub(super) gave_up: bool,
@@ -87,7 +88,7 @@ struct Search<'a> {
     last_slot_by_creation: BTreeMap<u64, usize>,
 }
 
-/// A partial order of the operations.
+/// A prefix of an order of the operations.
 #[derive(Clone)]
 struct Path<'a> {
     used: Vec<bool>,
@@ -201,7 +202,7 @@ impl<'a> Search<'a> {
             let before = seen.entry(key).or_default();
             let is_dominated = before.iter().any(|(floor, used)| {
                 *floor <= path.floor
-                    && used.iter().zip(&path.used).all(|(before, here)| before <= here)
+                    && used.iter().zip(&path.used).all(|(earlier, current)| earlier <= current)
             });
             if !is_dominated {
                 before.push((path.floor, path.used.clone()));
@@ -253,7 +254,7 @@ impl<'a> Search<'a> {
             return false;
         };
         let is_consistent = kind.condition().is_none_or(|condition| !condition.holds(*item));
-        let same = match (item, state) {
+        let matches_state = match (item, state) {
             (None, None) => true,
             (Some(item), Some(state)) => {
                 self.version(state) == Some(item.version.0)
@@ -262,7 +263,7 @@ impl<'a> Search<'a> {
             }
             (None, Some(_)) | (Some(_), None) => false,
         };
-        is_consistent && same
+        is_consistent && matches_state
     }
 
     fn version(&self, state: State<'a>) -> Option<u64> {
@@ -390,7 +391,7 @@ impl<'a> Search<'a> {
         slots.len() - slots.partition_point(|slot| *slot < path.next)
     }
 
-    /// Whether an unknown mutation can have the next version and leaves enough for later slots.
+    /// Whether an unknown mutation can have the next version, and no later slot depends on it.
     fn can_write_next(&self, unknown: usize, path: &Path<'a>) -> bool {
         let OperationKind::Put(value, _) = self.unknown[unknown].kind else { return false };
         let slot = &self.timeline[path.next];
@@ -402,10 +403,10 @@ impl<'a> Search<'a> {
     /// Whether more unknown mutations write this value than later slots need.
     fn is_spare(&self, value: &Value, path: &Path<'a>) -> bool {
         let wanted = self.wanted_later(value, path);
-        let left = self.unknown.iter().zip(&path.used).filter(|(unknown, used)| {
+        let unused = self.unknown.iter().zip(&path.used).filter(|(unknown, used)| {
             !**used && matches!(unknown.kind, OperationKind::Put(other, _) if other == value)
         });
-        wanted == 0 || wanted < left.count()
+        wanted == 0 || wanted < unused.count()
     }
 
     /// Whether an unreported version of this mutation could explain anything.

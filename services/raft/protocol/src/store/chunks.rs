@@ -32,7 +32,7 @@ pub enum StoreChunk {
     History(Vec<Arc<Event>>),
 }
 
-/// An iterator over the parts of a store.
+/// An iterator over the chunks of a store.
 #[derive(Clone, Debug)]
 pub struct StoreChunks {
     store: Store,
@@ -72,7 +72,8 @@ impl StoreChunks {
     fn sessions(&mut self, after: Bound<&SessionId>) -> Option<StoreChunk> {
         let sessions = take_chunk(self.store.sessions.by_id.range(after), |(_, session)| {
             let responses = session.responses.values();
-            OVERHEAD_BYTES + responses.map(|it| OVERHEAD_BYTES + value_bytes(it)).sum::<usize>()
+            OVERHEAD_BYTES
+                + responses.map(|response| OVERHEAD_BYTES + value_bytes(response)).sum::<usize>()
         });
         self.next = Cursor::Sessions(Bound::Excluded(*sessions.last()?.0));
         let sessions = sessions.into_iter().map(|(_, session)| Session::clone(session));

@@ -45,7 +45,7 @@ impl Leases {
         let lease = self.by_id.remove(&id)?;
         self.deadlines.remove(&(lease.deadline, id));
         let first_key = (id, Key::default());
-        let range = self.keys.range(Bound::Included(&first_key)).map(|(lease_id, ())| lease_id);
+        let range = self.keys.range(Bound::Included(&first_key)).map(|(entry, ())| entry);
         let attached = range.take_while(|(lease_id, _)| *lease_id == id);
         let keys: Vec<_> = attached.map(|(_, key)| key.clone()).collect();
         for key in &keys {

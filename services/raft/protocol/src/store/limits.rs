@@ -49,9 +49,9 @@ pub fn check_query(query: &Query) -> Result<(), FieldError> {
     match query {
         Query::Get(key) => check_key(key),
         Query::Range { prefix, after, limit } => {
-            let long = |key: &Key| KEY_LIMIT < key.len();
-            reject_if(long(prefix), ("prefix", LONG_KEY))?;
-            reject_if(after.as_ref().is_some_and(long), ("after", LONG_KEY))?;
+            let is_too_long = |key: &Key| KEY_LIMIT < key.len();
+            reject_if(is_too_long(prefix), ("prefix", LONG_KEY))?;
+            reject_if(after.as_ref().is_some_and(is_too_long), ("after", LONG_KEY))?;
             let outside = !(1..=RANGE_LIMIT).contains(limit);
             reject_if(outside, ("limit", "must be between 1 and 10,000"))
         }
@@ -80,7 +80,8 @@ fn reject_if<E>(is_invalid: bool, error: E) -> Result<(), E> {
     if is_invalid { Err(error) } else { Ok(()) }
 }
 
-/// Takes at least one entry, even if it exceeds `bytes`. Also returns whether more follow.
+/// Takes entries up to `count` and `bytes`; the first may exceed `bytes`. Also returns whether more
+/// follow.
 pub(crate) fn take_within<T>(
     entries: impl Iterator<Item = T>,
     count: usize,
@@ -88,13 +89,13 @@ pub(crate) fn take_within<T>(
     size: impl Fn(&T) -> usize,
 ) -> (Vec<T>, bool) {
     let mut taken = Vec::new();
-    let mut left = bytes;
+    let mut remaining = bytes;
     for entry in entries {
         let size = size(&entry);
-        if count <= taken.len() || (left < size && !taken.is_empty()) {
+        if count <= taken.len() || (remaining < size && !taken.is_empty()) {
             return (taken, true);
         }
-        left = left.saturating_sub(size);
+        remaining = remaining.saturating_sub(size);
         taken.push(entry);
     }
     (taken, false)

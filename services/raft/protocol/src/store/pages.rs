@@ -23,7 +23,8 @@ pub(super) struct Pages<K, V> {
 /// A sorted list of entries; never empty.
 #[derive(Clone)]
 struct Page<K, V> {
-    /// Not above any key of this page, except on the first page; above all keys of earlier pages.
+    /// The lower bound of this page: greater than all keys of earlier pages. Only the first page
+    /// may have smaller keys.
     from: K,
     entries: Arc<Vec<(K, V)>>,
 }

@@ -1,8 +1,8 @@
 //! Simulated clients, which record their requests and responses in a history.
 //!
 //! Each client has one pending request. It retries a command without a session only if the server
-//! reported that it had no effect. It retries a command of a session with the same number until it
-//! receives the response. Every value is written once.
+//! reported that it had no effect. It retries a command of a session with the same sequence number
+//! until it receives the response. Every value is written once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -126,9 +126,9 @@ impl Clients {
     ) -> Option<(NodeId, RequestId, Request)> {
         let ready = |client: &Client| client.pending.is_none() && client.due <= now;
         let number = self.clients.iter().position(ready)?;
-        let other = random.random_bool(0.3);
+        let switches_node = random.random_bool(0.3);
         let client = &mut self.clients[number];
-        if other {
+        if switches_node {
             client.preferred_node = nodes[random.random_range(0..nodes.len())];
         }
         let node = client.preferred_node;
@@ -374,10 +374,10 @@ impl Clients {
         self.counts.add("rejected requests", u64::from(had_no_effect));
         self.counts.add("overwritten commands", u64::from(*error == Error::Overwritten));
         self.counts.add("unknown outcomes", u64::from(!had_no_effect));
-        self.end(request_id, now, had_no_effect);
+        self.fail_request(request_id, now, had_no_effect);
     }
 
-    fn end(&mut self, request_id: RequestId, now: Duration, had_no_effect: bool) {
+    fn fail_request(&mut self, request_id: RequestId, now: Duration, had_no_effect: bool) {
         let Some(pending) = self.pending.remove(&request_id) else { return };
         let client = &mut self.clients[pending.client];
         (client.pending, client.due) = (None, now + ms(20));
@@ -403,7 +403,7 @@ impl Clients {
     pub(crate) fn on_crash(&mut self, node: NodeId, now: Duration) {
         let lost = self.pending.iter().filter(|(_, pending)| pending.node == node);
         for request_id in lost.map(|(request_id, _)| *request_id).collect::<Vec<_>>() {
-            self.end(request_id, now, false);
+            self.fail_request(request_id, now, false);
         }
     }
 
@@ -415,7 +415,7 @@ impl Clients {
             late.map(|(request_id, pending)| (pending.node, *request_id)).collect::<Vec<_>>();
         for (_, request_id) in &late {
             self.counts.add("timeouts", 1);
-            self.end(*request_id, now, false);
+            self.fail_request(*request_id, now, false);
         }
         late
     }

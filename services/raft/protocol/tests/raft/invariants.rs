@@ -54,8 +54,8 @@ struct ServerState {
     /// The last entry of the installed snapshot, and the terms of the entries after it.
     base: EntryId,
     terms: BTreeMap<Index, Term>,
-    /// Identifies the current run of the server.
-    run_id: u64,
+    /// Changes with each restart of the server.
+    incarnation: u64,
     applied: Index,
     /// The last version whose changes it has reported.
     reported: Index,
@@ -136,12 +136,12 @@ impl InvariantChecker {
         observer: &ObservedRaft,
     ) {
         let server = self.servers.entry(node).or_default();
-        if server.run_id == observer.run_id {
+        if server.incarnation == observer.incarnation {
             return;
         }
         let stats = observer.raft.stats();
-        (server.run_id, server.applied, server.reported) =
-            (observer.run_id, stats.applied, stats.applied);
+        (server.incarnation, server.applied, server.reported) =
+            (observer.incarnation, stats.applied, stats.applied);
         if self.committed.len() as u64 <= stats.applied.0 {
             // It crashed after it wrote the snapshot and before it reported the applied entries.
             self.check_applied(simulator, node, stats.applied, stats.term);
@@ -150,16 +150,20 @@ impl InvariantChecker {
 
     fn read_records(&mut self, node: NodeId, records: &[Record]) {
         let server = self.servers.entry(node).or_default();
-        let fresh = server.records.min(records.len());
+        let first_new = server.records.min(records.len());
         server.records = records.len();
-        for record in &records[fresh..] {
+        for record in &records[first_new..] {
             match record {
                 Record::HardState(term, vote) => self.check_vote(node, *term, *vote),
                 Record::Append(entries) => self.check_entries(node, entries),
                 Record::Compact(snapshot) => {
                     self.counts.add("snapshots", 1);
-                    let own = self.servers[&node].term(snapshot.last.index);
-                    assert_eq!(own, Some(snapshot.last.term), "{node} has what it compacts");
+                    let durable_term = self.servers[&node].term(snapshot.last.index);
+                    assert_eq!(
+                        durable_term,
+                        Some(snapshot.last.term),
+                        "{node} has what it compacts"
+                    );
                 }
                 Record::Install(snapshot) => self.check_snapshot(node, snapshot),
             }
@@ -190,8 +194,9 @@ impl InvariantChecker {
             self.dropped.insert((index, term));
             let is_committed = self.committed.get(&index).is_some_and(|it| it.term == term);
             assert!(!is_committed, "{node} loses {index:?}@{term:?}, which is committed");
-            let own = self.leaders.get(&term) == Some(&node) && server.hard_state.0 == term;
-            assert!(!own, "{node} leads in {term:?} and overwrites its own entry");
+            let is_its_leader =
+                self.leaders.get(&term) == Some(&node) && server.hard_state.0 == term;
+            assert!(!is_its_leader, "{node} leads in {term:?} and overwrites its own entry");
         }
         for entry in entries {
             let EntryId { index: last, term: before } = server.last();
@@ -204,8 +209,9 @@ impl InvariantChecker {
             assert_eq!(*known_before, before, "{entry:?} follows one entry");
             // Skips the leader's own record, because it may crash before it reports its applied
             // entries.
-            let theirs = self.leaders.get(&entry.term).is_some_and(|leader| *leader != node);
-            if theirs && matches!(entry.payload, Payload::Configuration(_)) {
+            let is_from_other_leader =
+                self.leaders.get(&entry.term).is_some_and(|leader| *leader != node);
+            if is_from_other_leader && matches!(entry.payload, Payload::Configuration(_)) {
                 check_single_change(&self.committed, &self.entries, server, entry);
             }
             server.terms.insert(entry.index, entry.term);
@@ -272,8 +278,12 @@ impl InvariantChecker {
         }
         for (index, committed) in self.committed.range(stats.first..) {
             if committed.commit_term < term {
-                let own = raft.entry(*index).map(|entry| entry.term);
-                assert_eq!(own, Some(committed.term), "{node} leads {term:?} without {index:?}");
+                let leader_entry_term = raft.entry(*index).map(|entry| entry.term);
+                assert_eq!(
+                    leader_entry_term,
+                    Some(committed.term),
+                    "{node} leads {term:?} without {index:?}"
+                );
             }
         }
     }
@@ -298,8 +308,8 @@ impl InvariantChecker {
             );
         }
         for item in events.iter().filter_map(|event| event.item.as_ref()) {
-            let first = self.values.insert(item.value.clone());
-            assert!(first, "{version:?} runs a command again");
+            let is_new = self.values.insert(item.value.clone());
+            assert!(is_new, "{version:?} runs a command again");
         }
         self.events.insert(version, events.to_vec());
     }
@@ -319,19 +329,19 @@ impl InvariantChecker {
         assert!(from <= known.next(), "a snapshot of unapplied entries");
         server.applied = server.applied.max(to);
         for index in (from.0..=to.0).map(Index) {
-            let Some(own) = server.term(index) else {
+            let Some(entry_term) = server.term(index) else {
                 panic!("{node} applies {index:?} before it is durable");
             };
             if let Some(committed) = self.committed.get_mut(&index) {
-                assert_eq!(own, committed.term, "{node} applies another {index:?}");
+                assert_eq!(entry_term, committed.term, "{node} applies another {index:?}");
                 committed.commit_term = term.min(committed.commit_term);
                 continue;
             }
             // The paper's figure 8: another server has overwritten the entry before.
-            let was_overwritten = self.dropped.contains(&(index, own));
+            let was_overwritten = self.dropped.contains(&(index, entry_term));
             self.counts.add("overwritten entries that were committed", u64::from(was_overwritten));
-            self.committed.insert(index, Committed { term: own, commit_term: term });
-            let (entry, _) = &self.entries[&(index, own)];
+            self.committed.insert(index, Committed { term: entry_term, commit_term: term });
+            let (entry, _) = &self.entries[&(index, entry_term)];
             let is_configuration = matches!(entry.payload, Payload::Configuration(_));
             self.counts.add("committed configurations", u64::from(is_configuration));
         }
@@ -339,10 +349,10 @@ impl InvariantChecker {
             let stats = raft.stats();
             if stats.is_leader && term <= stats.term {
                 for index in (from.max(stats.first).0..=to.0).map(Index) {
-                    let own = raft.entry(index).map(|entry| entry.term);
+                    let entry_term = raft.entry(index).map(|entry| entry.term);
                     let committed = self.committed[&index].term;
                     assert_eq!(
-                        own,
+                        entry_term,
                         Some(committed),
                         "{other} leads {:?} with another entry",
                         stats.term
@@ -398,11 +408,11 @@ fn check_single_change(
     server: &ServerState,
     change: &Entry,
 ) {
-    let has_own = committed.values().any(|entry| entry.term == change.term);
-    assert!(has_own, "{change:?} is made before an entry of its term is committed");
+    let has_committed_in_term = committed.values().any(|entry| entry.term == change.term);
+    assert!(has_committed_in_term, "{change:?} is made before an entry of its term is committed");
     for (index, term) in server.terms.range(Index(committed.len() as u64 + 1)..) {
         let (pending, _) = &entries[&(*index, *term)];
-        let changes = matches!(pending.payload, Payload::Configuration(_));
-        assert!(!changes, "{change:?} is made while {pending:?} is pending");
+        let is_change = matches!(pending.payload, Payload::Configuration(_));
+        assert!(!is_change, "{change:?} is made while {pending:?} is pending");
     }
 }

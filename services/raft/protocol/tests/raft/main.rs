@@ -64,7 +64,7 @@ fn scenario(name: &str, seed: u64) -> Scenario {
 
 /// A fast network with several partitions and crashes per second.
 fn unstable() -> FaultProfile {
-    let rate = |between, lasting| FaultRate { interval: ms(between), duration: ms(lasting) };
+    let rate = |interval, duration| FaultRate { interval: ms(interval), duration: ms(duration) };
     FaultProfile {
         latency: ms(1)..=ms(8),
         spike_probability: 0.02,
@@ -82,12 +82,12 @@ fn unstable() -> FaultProfile {
 
 /// An environment variable, set by scripts/soak.
 #[expect(clippy::disallowed_methods, reason = "scripts/soak selects the seeds")]
-fn variable(variable: &str) -> Option<String> {
-    std::env::var(variable).ok()
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
 }
 
 /// The seeds in `RAFT_SEEDS=from..to`, or those that once found a bug and `count` others.
-fn seeds(faults: &str, count: u64) -> Vec<u64> {
+fn seeds(profile: &str, count: u64) -> Vec<u64> {
     if let Some(range) = variable("RAFT_SEEDS") {
         let (from, to) = range.split_once("..").expect("RAFT_SEEDS is from..to");
         let read = |number: &str| number.parse::<u64>().expect("a seed is a number");
@@ -95,14 +95,14 @@ fn seeds(faults: &str, count: u64) -> Vec<u64> {
     }
     let lines = include_str!("seeds.txt").lines().map(|line| line.split(' '));
     let regressions = lines.filter_map(|mut words| {
-        let is_this_profile = words.next() == Some(faults);
+        let is_this_profile = words.next() == Some(profile);
         is_this_profile.then(|| words.next()?.parse().ok()).flatten()
     });
     regressions.chain(0..count).collect()
 }
 
 fn run_simulations(name: &str, count: u64) {
-    let mut all = EventCounts::default();
+    let mut totals = EventCounts::default();
     let mut failed = Vec::new();
     let seeds = seeds(name, count);
     for seed in &seeds {
@@ -114,21 +114,23 @@ fn run_simulations(name: &str, count: u64) {
             simulation.counts.clone()
         };
         match std::panic::catch_unwind(simulation) {
-            Ok(counts) => all.merge(&counts),
+            Ok(counts) => totals.merge(&counts),
             Err(_) => failed.push(*seed),
         }
     }
-    eprintln!("{name}: {} simulations, {all:?}", seeds.len());
+    eprintln!("{name}: {} simulations, {totals:?}", seeds.len());
     assert!(failed.is_empty(), "{name} simulations failed: seeds {failed:?}");
     match name {
         _ if variable("RAFT_SEEDS").is_some() => (),
         "harsh" => {
             // Only adversarial simulations cause this often enough.
-            all.0.remove("overwritten entries that were committed");
-            assert_eq!(all.0.len(), 18, "{all:?}");
-            assert!(all.0.values().all(|count| 10 < *count), "{all:?}");
+            totals.0.remove("overwritten entries that were committed");
+            assert_eq!(totals.0.len(), 18, "{totals:?}");
+            assert!(totals.0.values().all(|count| 10 < *count), "{totals:?}");
         }
-        "adversarial" => assert!(10 < all.0["overwritten entries that were committed"], "{all:?}"),
+        "adversarial" => {
+            assert!(10 < totals.0["overwritten entries that were committed"], "{totals:?}")
+        }
         _ => (),
     }
 }

@@ -57,8 +57,8 @@ impl Observations {
 pub(crate) struct ObservedRaft {
     pub(crate) raft: Raft,
     pub(crate) me: NodeId,
-    /// Identifies this run of the server, since its last restart.
-    pub(crate) run_id: u64,
+    /// Changes with each restart of the server.
+    pub(crate) incarnation: u64,
     pub(crate) observations: Arc<Mutex<Observations>>,
 }
 

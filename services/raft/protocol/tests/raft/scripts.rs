@@ -63,9 +63,9 @@ impl<const INITIAL_MEMBERS: u64> Scenario for Script<INITIAL_MEMBERS> {
     type Protocol = Raft;
 
     fn create(me: NodeId, records: Vec<Record>, seed: u64) -> Raft {
-        let known = me.0 <= INITIAL_MEMBERS;
+        let is_initial = me.0 <= INITIAL_MEMBERS;
         let initial_members =
-            if known { initial_members(INITIAL_MEMBERS) } else { Configuration::default() };
+            if is_initial { initial_members(INITIAL_MEMBERS) } else { Configuration::default() };
         // With one entry per message, a script can let single entries arrive.
         let message_bytes = if INITIAL_MEMBERS == 5 { 1 } else { 1 << 20 };
         let config = Config { message_bytes, ..Config::new(me) };
@@ -196,7 +196,7 @@ impl<const INITIAL_MEMBERS: u64> Script<INITIAL_MEMBERS> {
         let mut parts = line.split('#');
         let mut output = parts.next().unwrap_or_default().to_owned();
         for part in parts {
-            let end = part.find(|after: char| !after.is_ascii_digit()).unwrap_or(part.len());
+            let end = part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len());
             let (request_id, rest) = part.split_at(end);
             if request_id.len() < 8 {
                 output += &format!("#{request_id}{rest}");

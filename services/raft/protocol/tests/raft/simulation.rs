@@ -82,7 +82,8 @@ impl Scenario {
         Config {
             election_timeout: self.election
                 ..=self.election * if self.adversarial { 5 } else { 8 } / 4,
-            // Few, so that clusters recover within `RECOVERY_TIME`. None provokes most elections.
+            // Few, so that clusters recover within `RECOVERY_TIME`. Zero provokes the most
+            // elections.
             election_doublings: if self.adversarial { 0 } else { 2 },
             heartbeat_interval: self.election / 3,
             lease_reads: self.lease_reads,
@@ -129,7 +130,7 @@ impl Drop for Simulation {
 }
 
 /// Keeps a random prefix of a record that was being written during a crash.
-fn tear(record: &Record, random: &mut StdRng) -> Option<Record> {
+fn torn_write(record: &Record, random: &mut StdRng) -> Option<Record> {
     match record {
         Record::Append(entries) if 1 < entries.len() => {
             let kept = random.random_range(1..entries.len());
@@ -153,16 +154,16 @@ impl Simulation {
         let (config, initial_members) = (scenario.config(), initial_members(scenario.voters));
         let invariants = InvariantChecker::new(config.clone(), observations.clone());
         let make = move |me: NodeId, records, seed| {
-            let known = initial_members.members.contains_key(&me);
+            let is_initial = initial_members.members.contains_key(&me);
             let initial_members =
-                if known { initial_members.clone() } else { Configuration::default() };
+                if is_initial { initial_members.clone() } else { Configuration::default() };
             let config = Config { me, ..config.clone() };
             let raft = Raft::new(config, initial_members, records, StdRng::seed_from_u64(seed));
-            ObservedRaft { raft, me, run_id: seed, observations: observations.clone() }
+            ObservedRaft { raft, me, incarnation: seed, observations: observations.clone() }
         };
         let servers = (1..=scenario.voters).map(NodeId).collect::<Vec<_>>();
         let mut simulator = Simulator::new(seed, servers.clone(), make);
-        simulator.set_torn_write(tear);
+        simulator.set_torn_write(torn_write);
         simulator.set_fault_profile(scenario.faults.clone());
         let random = simulator.random();
         let next_change = ms(random.random_range(500..1_500));
@@ -394,15 +395,10 @@ impl Simulation {
 
     fn recover(&mut self) {
         self.simulator.heal();
-        let FaultProfile { latency, duplication: repetition, sync, drift_ppm, .. } =
+        let FaultProfile { latency, duplication, sync, drift_ppm, .. } =
             self.scenario.faults.clone();
-        let healthy = FaultProfile {
-            latency,
-            duplication: repetition,
-            sync,
-            drift_ppm,
-            ..FaultProfile::reliable()
-        };
+        let healthy =
+            FaultProfile { latency, duplication, sync, drift_ppm, ..FaultProfile::reliable() };
         self.simulator.set_fault_profile(healthy);
         (self.scenario.changes_members, self.scenario.adversarial) = (false, false);
         self.isolation = None;
@@ -465,10 +461,10 @@ impl Simulation {
 
     fn check_history(&mut self) {
         let checked = self.clients.history.check();
-        let checked = checked.unwrap_or_else(|problem| panic!("{}", problem.explanation));
+        let checked = checked.unwrap_or_else(|violation| panic!("{}", violation.explanation));
         self.counts.add("unknown operations that took effect", checked.took_effect as u64);
         for (lease, version) in self.invariants.expired_leases() {
-            let (Some(known), Some(ended)) =
+            let (Some(known), Some(expired_at)) =
                 (self.clients.leases.get(&lease), self.expired.get(&version))
             else {
                 continue;
@@ -476,10 +472,10 @@ impl Simulation {
             self.counts.add("expired leases", 1);
             let drift = self.scenario.faults.drift_ppm;
             let min_duration = known.ttl * (1_000_000 - drift) / 1_000_000;
-            let lasted = *ended - known.since;
+            let duration = *expired_at - known.since;
             assert!(
-                min_duration <= lasted + ms(2),
-                "{lease:?} ended after {lasted:?} of {:?}",
+                min_duration <= duration + ms(2),
+                "{lease:?} ended after {duration:?} of {:?}",
                 known.ttl
             );
         }

@@ -42,7 +42,7 @@ fn fencing_tokens_are_unique_with_mild_faults() {
 }
 
 #[test]
-fn fencing_tokens_are_unique_with_extreme_faults() {
+fn fencing_tokens_are_unique_with_harsh_faults() {
     assert_guarantees(&FaultProfile::harsh(), 0..SEEDS, false);
 }
 
@@ -90,7 +90,7 @@ fn restarted_node_ignores_the_token_of_its_last_round() {
     }
 }
 
-/// Such a message fails when the node restarts, and the node would then suspect itself.
+/// A message to itself would fail when the node restarts, and the node would then suspect itself.
 #[test]
 fn nodes_send_nothing_to_themselves() {
     for seed in 0..100 {

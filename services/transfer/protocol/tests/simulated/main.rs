@@ -40,8 +40,8 @@ fn run(simulator: &mut Simulator<Node>, until: f64, count: usize, done: &mut BTr
 }
 
 fn harsh_faults() -> FaultProfile {
-    let fault_rate = |between, lasting| {
-        Some(FaultRate { interval: seconds(between), duration: seconds(lasting) })
+    let fault_rate = |interval_s, duration_s| {
+        Some(FaultRate { interval: seconds(interval_s), duration: seconds(duration_s) })
     };
     FaultProfile {
         latency: seconds(0.001)..=seconds(0.02),
@@ -56,7 +56,8 @@ fn harsh_faults() -> FaultProfile {
     }
 }
 
-/// Runs two clients with faults, which then end. Each node verifies every file that it stores.
+/// Runs two clients with faults, and then heals the faults. Each node verifies every file that it
+/// stores.
 fn run_with_faults(setup: &Setup) {
     let mut crashes = 0;
     for seed in 0..300 {
@@ -98,7 +99,7 @@ fn datagrams_follow_the_mtu_of_the_path_in_both_directions() {
     for (setup, sender) in [(put, CLIENTS[0]), (get, SERVER)] {
         let mut simulator = simulate(1, &setup, &CLIENTS[..1]);
         let mut done = BTreeSet::new();
-        // A wider path is found by the next search, 30 s after the last one.
+        // A larger MTU is found by the next search, 30 s after the last one.
         let expected = stages.map(|(from, _, size)| (from as f64 + 1.9, size));
         for (at, size) in expected.into_iter().chain([(40.0, 1_372)]) {
             run(&mut simulator, at, 1, &mut done);
@@ -153,8 +154,11 @@ fn bottleneck_is_utilized_despite_losses() {
     for (rate, rtt, loss) in LINKS {
         let mut simulator = simulate_bottleneck(rate, rtt, loss, &CLIENTS[..1]);
         run(&mut simulator, 100.0, 1, &mut BTreeSet::new());
-        let used = 3.0 / simulator.now().as_secs_f64();
-        assert!(used > 0.75, "{rate} bytes/s, {rtt} s, loss {loss}: {used:.2} is used");
+        let utilization = 3.0 / simulator.now().as_secs_f64();
+        assert!(
+            utilization > 0.75,
+            "{rate} bytes/s, {rtt} s, loss {loss}: {utilization:.2} is used"
+        );
     }
 }
 
@@ -188,7 +192,7 @@ impl Scenario for Script {
     }
 
     fn format_trace(&mut self, trace: String) -> String {
-        // What is received was sent before.
+        // Each message is shown only when it is sent.
         let is_shown = |line: &&str| !line.contains("> arm") && !line.contains("< from ");
         trace.split_inclusive('\n').filter(is_shown).collect()
     }

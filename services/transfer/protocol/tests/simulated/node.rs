@@ -30,7 +30,7 @@ pub(crate) struct Setup {
     pub(crate) bottleneck: Option<(f64, u64)>,
     /// Whether records of written bytes may be lost, as when the power fails.
     pub(crate) loses_writes: bool,
-    /// From each time on, the path drops datagrams of more bytes.
+    /// The changes of the path MTU: the time of each, and the new MTU in bytes.
     pub(crate) mtus: Vec<(Duration, u64)>,
     /// The rate limit that a client requests, in bytes per second.
     pub(crate) rate_limit: Option<u64>,
@@ -106,7 +106,7 @@ struct Connection {
     transfer: Transfer,
     /// The client whose file it writes or reads.
     client: NodeId,
-    writes: bool,
+    is_receiver: bool,
     is_hashed: bool,
 }
 
@@ -114,11 +114,11 @@ struct Connection {
 pub(crate) struct Node {
     id: NodeId,
     setup: Setup,
-    /// The connections, by the number of their timers.
+    /// The connections by their local id, which is also part of their timers.
     connections: BTreeMap<u64, Connection>,
     files: BTreeMap<NodeId, File>,
     stored: Vec<NodeId>,
-    next: u64,
+    last_id: u64,
     /// The queue of the bottleneck, with the departure time of each packet.
     queue: VecDeque<(Duration, Envelope)>,
 }
@@ -138,55 +138,55 @@ impl Node {
             }
         }
         let (connections, queue) = (BTreeMap::new(), VecDeque::new());
-        Self { id, setup, connections, files, stored, next: seed >> 1, queue }
+        Self { id, setup, connections, files, stored, last_id: seed >> 1, queue }
     }
 
     /// Starts a client's transfer, also after the previous one has failed.
-    fn begin(&mut self, now: Duration, out: &mut Outbox<Self>) {
-        self.next += 1;
+    fn start_client(&mut self, now: Duration, out: &mut Outbox<Self>) {
+        self.last_id += 1;
         let mut action = self.setup.action.clone();
         if let Action::Put { name, resume, .. } = &mut action {
             *resume = !self.setup.is_legacy;
             // A legacy server identifies a client by its port, which is new each time.
-            *name = format!("{}.txt", self.next);
+            *name = format!("{}.txt", self.last_id);
         }
         let client_hello =
             ClientHello { action, overhead: OVERHEAD, rate_limit: self.setup.rate_limit };
         let handshake_timeout = Duration::from_secs(5);
         let transfer = Transfer::client(
             SERVER,
-            self.next,
+            self.last_id,
             client_hello,
             self.setup.is_legacy,
             handshake_timeout,
         );
-        let writes = !matches!(self.setup.action, Action::Put { .. });
-        self.open(now, self.id, writes, transfer, out);
+        let is_receiver = !matches!(self.setup.action, Action::Put { .. });
+        self.open(now, self.id, is_receiver, transfer, out);
     }
 
     fn open(
         &mut self,
         now: Duration,
         client: NodeId,
-        writes: bool,
+        is_receiver: bool,
         transfer: Transfer,
         out: &mut Outbox<Self>,
     ) {
         // A client resumes its own file: the older transfer must not write to it any more.
         self.connections.retain(|_, connection| connection.client != client);
-        self.next += 1;
+        self.last_id += 1;
         self.connections
-            .insert(self.next, Connection { transfer, client, writes, is_hashed: false });
-        self.drive(now, self.next, Input::Start, out);
+            .insert(self.last_id, Connection { transfer, client, is_receiver, is_hashed: false });
+        self.drive(now, self.last_id, Input::Start, out);
     }
 
-    /// A server finds the transfer of a packet, or starts one.
+    /// Passes a packet to its transfer, or starts a new transfer.
     fn receive(&mut self, now: Duration, from: NodeId, packet: Packet, out: &mut Outbox<Self>) {
         let client = if self.id == SERVER { from } else { self.id };
         let known = self.connections.iter().find(|(_, connection)| {
             connection.client == client && connection.transfer.is_addressed_by(&packet)
         });
-        let known = known.map(|(number, _)| *number);
+        let known = known.map(|(local_id, _)| *local_id);
         match (known, packet.message.clone()) {
             (known, Message::Compat(start @ compat::Message::Start { .. }))
                 if !known
@@ -196,17 +196,17 @@ impl Node {
                 let transfer = Transfer::compat_server(from, start, None).expect("a start");
                 self.open(now, from, true, transfer, out);
             }
-            (Some(number), _) => self.drive(now, number, Input::Message(from, packet), out),
+            (Some(local_id), _) => self.drive(now, local_id, Input::Message(from, packet), out),
             (None, Message::ClientHello(client_hello)) if !self.setup.is_legacy => {
-                self.next += 1;
-                let (connection_id, size) = (self.next, self.setup.size);
+                self.last_id += 1;
+                let (connection_id, size) = (self.last_id, self.setup.size);
                 let progress = self.files.get(&from).map_or(0, |file| file.progress);
                 let (attributes, rate_limit) = (Attributes::default(), client_hello.rate_limit);
                 let server_hello =
                     ServerHello { connection_id, size, attributes, from: progress, rate_limit };
-                let writes = matches!(client_hello.action, Action::Put { .. });
+                let is_receiver = matches!(client_hello.action, Action::Put { .. });
                 let transfer = Transfer::server(from, packet.id, &client_hello, server_hello);
-                self.open(now, from, writes, transfer, out);
+                self.open(now, from, is_receiver, transfer, out);
             }
             (None, Message::Data { .. } | Message::SendFrom(_) | Message::Fin { .. }) => {
                 let packet = Packet { id: packet.id, message: Message::StatelessReset };
@@ -220,40 +220,40 @@ impl Node {
     fn drive(
         &mut self,
         now: Duration,
-        number: u64,
+        local_id: u64,
         input: Input<Transfer>,
         out: &mut Outbox<Self>,
     ) {
-        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let Some(connection) = self.connections.get_mut(&local_id) else { return };
         let mut effects = Outbox::default();
         connection.transfer.step(now, input, &mut effects);
         let client = connection.client;
         for effect in effects.drain() {
             match effect {
-                Effect::Arm(timer, after) => out.arm((number, timer), after),
-                Effect::Disarm(timer) => out.disarm((number, timer)),
+                Effect::Arm(timer, after) => out.arm((local_id, timer), after),
+                Effect::Disarm(timer) => out.disarm((local_id, timer)),
                 Effect::Persist(record) => {
                     self.files.entry(client).or_default().save(record);
                     out.persist(DiskRecord::Record(client, record));
                 }
                 Effect::Send(_, packet) if !self.setup.carries(now, &packet) => (),
                 Effect::Send(to, packet) => {
-                    let is_slow = self.setup.bottleneck.is_some() && self.id != SERVER;
+                    let uses_bottleneck = self.setup.bottleneck.is_some() && self.id != SERVER;
                     let envelope = Envelope { to, from: self.id, packet };
-                    out.send(if is_slow { BOTTLENECK } else { to }, envelope);
+                    out.send(if uses_bottleneck { BOTTLENECK } else { to }, envelope);
                 }
                 Effect::Notify(notification) => {
-                    self.on_notification(now, number, client, notification, out)
+                    self.on_notification(now, local_id, client, notification, out)
                 }
             }
         }
-        self.hash(now, number, out);
+        self.hash(now, local_id, out);
     }
 
     fn on_notification(
         &mut self,
         now: Duration,
-        number: u64,
+        local_id: u64,
         client: NodeId,
         notification: Notification,
         out: &mut Outbox<Self>,
@@ -261,40 +261,42 @@ impl Node {
         match &notification {
             Notification::Found(_) => {
                 let progress = self.files.get(&client).map_or(0, |file| file.progress);
-                self.drive(now, number, Input::Request(Request::Resume(progress)), out);
+                self.drive(now, local_id, Input::Request(Request::Resume(progress)), out);
             }
             Notification::Store => {
                 let file = self.files.entry(client).or_default();
                 assert!(file.is_intact(self.setup.size), "{client}: {file:?}");
                 out.persist(DiskRecord::Stored(client));
                 self.stored.push(client);
-                self.drive(now, number, Input::Request(Request::Stored), out);
+                self.drive(now, local_id, Input::Request(Request::Stored), out);
             }
             Notification::Discard => {
                 self.files.remove(&client);
                 out.persist(DiskRecord::Deleted(client));
             }
-            Notification::Failed(_) | Notification::Closed => _ = self.connections.remove(&number),
+            Notification::Failed(_) | Notification::Closed => {
+                _ = self.connections.remove(&local_id)
+            }
             Notification::Done | Notification::ChangePort => (),
         }
         let is_failed = matches!(notification, Notification::Failed(_));
         out.notify(notification);
         if is_failed && self.id != SERVER {
-            self.begin(now, out);
+            self.start_client(now, out);
         }
     }
 
     /// Computes the hash as soon as the last byte can be read.
-    fn hash(&mut self, now: Duration, number: u64, out: &mut Outbox<Self>) {
-        let Some(connection) = self.connections.get_mut(&number) else { return };
+    fn hash(&mut self, now: Duration, local_id: u64, out: &mut Outbox<Self>) {
+        let Some(connection) = self.connections.get_mut(&local_id) else { return };
         match connection.transfer.hashable_length() {
             None => connection.is_hashed = false,
             Some(reached) if reached == self.setup.size && !connection.is_hashed => {
                 connection.is_hashed = true;
                 let file = self.files.entry(connection.client).or_default();
-                let is_right = !connection.writes || file.is_intact(self.setup.size);
+                let is_right = !connection.is_receiver || file.is_intact(self.setup.size);
                 let hash = Request::Hashed(if is_right { "right" } else { "wrong" }.into());
-                self.drive(now, number, Input::Request(hash), out);
+                self.drive(now, local_id, Input::Request(hash), out);
             }
             Some(_) => (),
         }
@@ -308,9 +310,9 @@ impl Node {
         if let Message::Data { chunk, .. } = &envelope.packet.message {
             length += OVERHEAD + chunk.length;
         }
-        let free = self.queue.back().map_or(now, |(at, _)| *at);
-        if (free - now).as_secs_f64() * rate < queue_size as f64 {
-            let at = free + Duration::from_secs_f64(length as f64 / rate);
+        let idle_at = self.queue.back().map_or(now, |(at, _)| *at);
+        if (idle_at - now).as_secs_f64() * rate < queue_size as f64 {
+            let at = idle_at + Duration::from_secs_f64(length as f64 / rate);
             self.queue.push_back((at, envelope));
             out.arm((0, Timer::Pacing), self.queue[0].0 - now);
         }
@@ -329,7 +331,7 @@ impl Protocol for Node {
         match input {
             Input::Start if [SERVER, BOTTLENECK].contains(&self.id) => (),
             Input::Start if self.stored.contains(&self.id) => out.notify(Notification::Done),
-            Input::Start => self.begin(now, out),
+            Input::Start => self.start_client(now, out),
             Input::Message(_, envelope) if envelope.to != self.id => {
                 self.forward(now, envelope, out)
             }
@@ -344,7 +346,9 @@ impl Protocol for Node {
                     out.arm((0, Timer::Pacing), *at - now);
                 }
             }
-            Input::Timeout((number, timer)) => self.drive(now, number, Input::Timeout(timer), out),
+            Input::Timeout((local_id, timer)) => {
+                self.drive(now, local_id, Input::Timeout(timer), out)
+            }
             Input::Request(()) | Input::Unreachable(_) => (),
         }
     }

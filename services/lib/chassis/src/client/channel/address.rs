@@ -17,14 +17,14 @@ pub fn needs_tls(url: &str) -> anyhow::Result<bool> {
 pub(super) fn address_of(url: &str) -> anyhow::Result<(bool, &str)> {
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let address = rest.strip_suffix('/').unwrap_or(rest);
-    let by_tls = match scheme {
+    let uses_tls = match scheme {
         "http" => Some(false),
         "https" => Some(true),
         _ => None,
     };
-    let by_tls = by_tls.filter(|_| is_address(address));
+    let uses_tls = uses_tls.filter(|_| is_address(address));
     let usage = || format!("{url}: use http://HOST:PORT, or https://HOST:PORT for mutual TLS");
-    Ok((by_tls.with_context(usage)?, address))
+    Ok((uses_tls.with_context(usage)?, address))
 }
 
 /// Whether this is `HOST:PORT`, such as `127.0.0.1:50051`.

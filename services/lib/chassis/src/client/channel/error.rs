@@ -5,9 +5,9 @@ use tonic::{Code, ConnectError, Status, TimeoutExpired};
 /// The beginning of a status message that generated clients create when the channel is not ready.
 /// Such a status has no source.
 const NOT_READY: &str = "Service was not ready";
-/// The reason of a call that a server responded to with something other than HTTP/2.
+/// The error message when a server responds with something other than HTTP/2.
 const NOT_GRPC: &str = "this port does not speak gRPC, or only with TLS; check the address";
-/// The reason of a call whose service or method the server does not have.
+/// The error message when a server does not have the requested service or method.
 const NO_SERVICE: &str = "this port belongs to another kind of server; check the address";
 
 /// Returns the innermost error, because tonic's outermost one says only `transport error`.
@@ -54,8 +54,8 @@ pub fn transport_error(status: &Status) -> Option<TransportError> {
     Some(TransportError::Broken)
 }
 
-/// Returns the reason of a failed call: the root cause if it failed in this process, otherwise the
-/// message of the status.
+/// Returns why a call failed: the root cause if it failed in this process, otherwise the message of
+/// the status.
 pub fn reason(status: &Status) -> String {
     match std::error::Error::source(status) {
         Some(error) => root_cause(error),

@@ -49,9 +49,9 @@ impl Shim {
 
     /// Starts a shim.
     pub fn start() -> io::Result<Self> {
-        let (ours, theirs) = UnixStream::pair()?;
-        ours.set_nonblocking(true)?;
-        let (results, requests) = tokio::net::UnixStream::from_std(ours)?.into_split();
+        let (parent_end, shim_end) = UnixStream::pair()?;
+        parent_end.set_nonblocking(true)?;
+        let (results, requests) = tokio::net::UnixStream::from_std(parent_end)?.into_split();
         let ((output, output_end), (error, error_end)) = (io::pipe()?, io::pipe()?);
         let receiver = pipe::Receiver::from_owned_fd;
         let pipes = [receiver(output.into())?, receiver(error.into())?];
@@ -61,7 +61,7 @@ impl Shim {
             super::command(if program.exists() { program } else { "/proc/self/exe".into() });
         // Otherwise mimalloc maps a gigabyte at once, which counts towards the limit of memory.
         command.env("MIMALLOC_ARENA_EAGER_COMMIT", "0");
-        command.stdin(OwnedFd::from(theirs)).stdout(output_end).stderr(error_end);
+        command.stdin(OwnedFd::from(shim_end)).stdout(output_end).stderr(error_end);
         let mut shims = SHIMS.lock().expect("not poisoned");
         let child = command.spawn()?;
         shims.push(Pid::from_child(&child));
@@ -73,7 +73,7 @@ impl Shim {
         self.requests.write_all(&json_line(request)?).await
     }
 
-    /// Waits for the end of the command, or for output if that is wanted. It is cancel safe. An
+    /// Waits until the command exits, or writes output if `wants_output`. It is cancel safe. An
     /// error means that the shim has died.
     pub async fn next(&mut self, wants_output: bool) -> io::Result<Event> {
         loop {
@@ -89,7 +89,7 @@ impl Shim {
         }
     }
 
-    /// Returns the next chunk of the output that a command has left after its end.
+    /// Returns the next chunk of the output that is still buffered after the command has exited.
     pub async fn remaining_output(&mut self) -> Option<Output> {
         // Reads the pipes directly, because the runtime may not have detected the last output yet.
         self.read(false).or_else(|_| self.read(true)).ok()
@@ -104,16 +104,16 @@ impl Shim {
         Ok(Output { data, is_error })
     }
 
-    /// Ends a shim that has failed, and the processes that it has left behind.
+    /// Kills a shim that has failed, and the processes that it has left behind.
     pub async fn kill(mut self) {
         let killing = tokio::task::spawn_blocking(move || {
             let mut shims = SHIMS.lock().expect("not poisoned");
             shims.retain(|&pid| pid != Pid::from_child(&self.child));
-            // It may have ended already.
+            // It may have exited already.
             let _ = self.child.kill();
             let _ = self.child.wait();
             // Fails without /proc, where this process adopts nothing.
-            let _ = end_orphans(&shims);
+            let _ = kill_orphans(&shims);
         });
         killing.await.expect("it does not panic");
     }
@@ -124,8 +124,8 @@ pub fn share_lock(file: &fs::File) -> io::Result<()> {
     Ok(fcntl_setfd(file, FdFlags::empty())?)
 }
 
-/// Milliseconds on a clock that never goes back, goes on while the machine sleeps, and is the same
-/// for all processes.
+/// Milliseconds on a clock that never goes back, keeps running while the machine sleeps, and is the
+/// same for all processes.
 pub fn clock_ms() -> u64 {
     #[cfg(target_os = "linux")]
     let clock = ClockId::Boottime;
@@ -135,10 +135,10 @@ pub fn clock_ms() -> u64 {
     now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000
 }
 
-/// Ends every child of this process except these, and what they have started. Only Linux makes a
-/// process the parent of the orphans among its descendants.
-fn end_orphans(except: &[Pid]) -> io::Result<()> {
-    let is_orphan = |stat: &str| {
+/// Kills all children of this process that are not listed, and their descendants. Only Linux makes
+/// a process the parent of the orphans among its descendants.
+fn kill_orphans(except: &[Pid]) -> io::Result<()> {
+    let orphan_pid = |stat: &str| {
         // The name of a program may contain anything, but no field after it contains a parenthesis.
         let fields: Vec<_> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
         let pid = Pid::from_raw(stat.split(' ').next()?.parse().ok()?)?;
@@ -149,7 +149,7 @@ fn end_orphans(except: &[Pid]) -> io::Result<()> {
         let mut orphans = Vec::new();
         for process in fs::read_dir("/proc")? {
             let stat = fs::read_to_string(process?.path().join("stat"));
-            orphans.extend(stat.ok().and_then(|stat| is_orphan(&stat)));
+            orphans.extend(stat.ok().and_then(|stat| orphan_pid(&stat)));
         }
         if orphans.is_empty() {
             return Ok(());
@@ -162,7 +162,7 @@ fn end_orphans(except: &[Pid]) -> io::Result<()> {
     }
 }
 
-/// Makes this process the parent of the orphans among its descendants, so that it can end them.
+/// Makes this process the parent of the orphans among its descendants, so that it can kill them.
 pub fn adopt_orphans() {
     #[cfg(target_os = "linux")]
     // Fails only before Linux 3.4.
@@ -235,7 +235,7 @@ impl State {
         }
         let now = clock_ms();
         if self.lease_end <= now && self.stopped != Some(Cause::Lease) {
-            // Another worker may get the task soon, so there is no grace.
+            // Another worker may get the task soon, so there is no grace period.
             (self.stopped, self.kill_at) = (Some(Cause::Lease), Some(now));
         } else if self.time_limit_end.is_some_and(|end| end <= now) && self.stopped.is_none() {
             self.stop(Cause::TimeLimit, self.grace_ms);
@@ -261,7 +261,7 @@ impl Current {
     /// Executes requests until the parent closes the socket, and then stops the command.
     fn control(&self, requests: UnixStream, commands: &SyncSender<Started>) {
         let mut requests = BufReader::new(requests);
-        let (mut line, mut is_timed) = (Vec::new(), false);
+        let (mut line, mut has_read_timeout) = (Vec::new(), false);
         loop {
             match requests.read_until(b'\n', &mut line) {
                 Ok(1..) => match serde_json::from_slice(&line) {
@@ -278,8 +278,8 @@ impl Current {
             let mut state = self.state();
             state.check();
             let is_busy = state.lease_end > 0;
-            if is_busy != is_timed {
-                is_timed = is_busy;
+            if is_busy != has_read_timeout {
+                has_read_timeout = is_busy;
                 let timeout = is_busy.then_some(CHECK_INTERVAL);
                 // Fails on macOS if the parent has closed the socket.
                 if requests.get_ref().set_read_timeout(timeout).is_err() {
@@ -304,7 +304,7 @@ impl Current {
             }
             ShimRequest::Renew(lease_end) => {
                 let mut state = self.state();
-                // It may have ended while this process was paused.
+                // The lease may have expired while this process was paused.
                 state.check();
                 if state.lease_end > 0 && state.stopped != Some(Cause::Lease) {
                     // 0 means that no command runs, so an expired lease is stored as 1.
@@ -339,7 +339,7 @@ impl Current {
             let _ = kill_process_group(group, Signal::KILL);
         }
         let status = child.wait()?;
-        // After SIGTERM the rest of the group has the same grace as the command.
+        // After SIGTERM the rest of the group has the same grace period as the command.
         while matches!(waitpgid(group, WaitOptions::empty()), Ok(_) | Err(Errno::INTR)) {}
         if cfg!(not(target_os = "linux")) {
             // Only Linux lets a process adopt orphans and wait for them.
@@ -347,7 +347,7 @@ impl Current {
         }
         self.state().group = None;
         if !matches!(wait(WaitOptions::NOHANG), Err(Errno::CHILD)) {
-            end_orphans(&[])?;
+            kill_orphans(&[])?;
         }
         Ok(status)
     }

@@ -1,6 +1,6 @@
-//! The shim on Windows. It runs a single command, in a job object that it joins first, so that
-//! no process can start outside the job. Windows ends all processes of the job when the shim
-//! ends in any way. It reads requests from standard input, and writes the result to a named pipe.
+//! The shim on Windows. It runs a single command, in a job object that it joins first, so that no
+//! process can start outside the job. Windows kills all processes of the job when the shim exits or
+//! crashes. It reads requests from standard input, and writes the result to a named pipe.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write as _};
@@ -73,7 +73,7 @@ impl Shim {
         Ok(())
     }
 
-    /// Waits for the end of the command, or for output if that is wanted. It is cancel safe. An
+    /// Waits until the command exits, or writes output if `wants_output`. It is cancel safe. An
     /// error means that the shim has died.
     pub async fn next(&mut self, wants_output: bool) -> io::Result<Event> {
         tokio::select! {
@@ -82,15 +82,15 @@ impl Shim {
         }
     }
 
-    /// Returns the next chunk of the output that a command has left after its end. The pipes close
-    /// when the shim has ended with its job.
+    /// Returns the next chunk of the output that is still buffered after the command has exited.
+    /// The pipes close when the shim and its job have exited.
     pub async fn remaining_output(&mut self) -> Option<Output> {
         read_either(&mut self.child).await
     }
 
-    /// Ends a shim that has failed, and the processes that it has left behind.
+    /// Kills a shim that has failed, and the processes that it has left behind.
     pub async fn kill(mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.child.kill().await;
     }
 }
@@ -116,18 +116,18 @@ pub fn share_lock(_: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Milliseconds on a clock that never goes back, goes on while the machine sleeps, and is the same
-/// for all processes.
+/// Milliseconds on a clock that never goes back, keeps running while the machine sleeps, and is the
+/// same for all processes.
 pub fn clock_ms() -> u64 {
     winsafe::GetTickCount64()
 }
 
-/// Lets all descendants of this process end with it.
+/// Makes Windows kill all descendants of this process when it exits.
 pub fn adopt_orphans() {
     end_children_with_this_process();
 }
 
-/// Does nothing: here a command can read the memory of all processes of its user.
+/// Does nothing: on Windows a command can read the memory of all processes of its user.
 pub fn hide_from_children() {}
 
 /// An input of the loop that supervises the command.
@@ -150,7 +150,7 @@ fn serve() -> io::Result<()> {
     let exit = requests.clone();
     thread::Builder::new().spawn(move || {
         let lines = io::stdin().lines().map_while(|line| serde_json::from_str(&line.ok()?).ok());
-        // The lease ends when the parent is gone.
+        // The lease expires when the parent is gone.
         lines
             .chain([ShimRequest::Renew(0)])
             .all(|request| requests.send(Input::Request(request)).is_ok())
@@ -162,7 +162,7 @@ fn serve() -> io::Result<()> {
     result.write_all(&json_line(&supervise(&launch, &inputs))?)
 }
 
-/// Returns when the command has ended, or must end.
+/// Returns when the command has exited, or must be killed.
 fn supervise(launch: &Launch, inputs: &Receiver<Input>) -> CommandExit {
     let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms().saturating_add(limit));
     let mut lease_end = launch.lease_end;
@@ -178,7 +178,7 @@ fn supervise(launch: &Launch, inputs: &Receiver<Input>) -> CommandExit {
                 return launch.exit(status.map(|status| status.code().unwrap_or(KILLED)), None);
             }
             Ok(Input::Request(ShimRequest::Stop)) => break Cause::StopRequest,
-            // The lease may have ended while the machine slept.
+            // The lease may have expired while the machine slept.
             Ok(Input::Request(ShimRequest::Renew(end))) if clock_ms() < lease_end => {
                 lease_end = end;
             }

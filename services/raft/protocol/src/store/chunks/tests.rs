@@ -16,10 +16,10 @@ fn put(key: &str, value: Value, lease: Option<LeaseId>) -> Action {
 }
 
 /// A store large enough that each kind of data needs several chunks.
-fn large() -> Store {
+fn large_store() -> Store {
     let mut store = Store::default();
     let mut last = Index(0);
-    let mut act = |time, session_sequence, action| {
+    let mut apply = |time, session_sequence, action| {
         last = last.next();
         store
             .apply(
@@ -31,23 +31,25 @@ fn large() -> Store {
             .unwrap()
     };
     for time in 0..2_500 {
-        act(time, None, Action::Grant(TTL_LIMITS.1));
+        apply(time, None, Action::Grant(TTL_LIMITS.1));
     }
     for time in 2_500..3_000 {
-        let StoreResponse::Opened(session) = act(time, None, Action::OpenSession) else { panic!() };
+        let StoreResponse::Opened(session) = apply(time, None, Action::OpenSession) else {
+            panic!()
+        };
         for sequence in 1..=5 {
             let lease = time.is_multiple_of(2).then_some(LeaseId(time - 2_000));
             let size = if time.is_multiple_of(100) { 2 * CHUNK_BYTES } else { 300 };
             let value = vec![b'x'; size].into();
             let session_sequence =
                 Some(SessionSequence { session, sequence, acknowledged: sequence / 3 });
-            act(time, session_sequence, put(&format!("key {time} {sequence}"), value, lease));
+            apply(time, session_sequence, put(&format!("key {time} {sequence}"), value, lease));
         }
     }
     store
 }
 
-fn assembled(chunks: impl IntoIterator<Item = StoreChunk>) -> Result<Store, &'static str> {
+fn assemble(chunks: impl IntoIterator<Item = StoreChunk>) -> Result<Store, &'static str> {
     let mut builder = StoreBuilder::default();
     chunks.into_iter().try_for_each(|chunk| builder.add(chunk))?;
     builder.finish()
@@ -55,7 +57,7 @@ fn assembled(chunks: impl IntoIterator<Item = StoreChunk>) -> Result<Store, &'st
 
 #[test]
 fn large_store_is_split_into_small_chunks() {
-    let store = large();
+    let store = large_store();
     assert!(store.history.earliest != Index(0), "its history is compacted");
     let mut counts = BTreeMap::<_, u32>::new();
     for chunk in store.chunks() {
@@ -76,13 +78,13 @@ fn large_store_is_split_into_small_chunks() {
         *counts.entry(kind).or_default() += 1;
     }
     assert!(counts.len() == 4 && counts.values().all(|count| 1 < *count), "{counts:?}");
-    assert!(assembled(store.chunks()) == Ok(store));
+    assert!(assemble(store.chunks()) == Ok(store));
 }
 
 /// The error for these chunks after a valid head, or an empty string.
 fn error_of(chunks: impl IntoIterator<Item = StoreChunk>) -> &'static str {
     let head = StoreChunk::Head { time: Time(1_000), earliest: Index(4) };
-    assembled([head].into_iter().chain(chunks)).map_or_else(|error| error, |_| "")
+    assemble([head].into_iter().chain(chunks)).map_or_else(|error| error, |_| "")
 }
 
 #[test]
@@ -107,8 +109,8 @@ fn chunks_that_would_damage_the_store_are_rejected() {
     };
     let all = [items(&["a", "b"]), leases(&[1, 2]), sessions(&[1, 2]), history(&[5, 6, 6])];
     assert_eq!(error_of(all.clone()), "");
-    assert!(assembled(all) == Err("the first chunk must be the only head"));
-    assert!(assembled([]) == Err("the head is missing"));
+    assert!(assemble(all) == Err("the first chunk must be the only head"));
+    assert!(assemble([]) == Err("the head is missing"));
     assert_eq!(error_of([items(&["a"]), leases(&[1, 3])]), "the lease of a key is missing");
     assert_eq!(error_of([items(&["b"]), items(&["a"])]), "the keys are out of order");
     assert_eq!(error_of([leases(&[2, 2])]), "the leases are out of order");

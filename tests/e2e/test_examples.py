@@ -1,0 +1,37 @@
+"""Runs the example program of each typed client, with the commands in its documentation."""
+
+import pathlib
+import re
+import subprocess
+
+import pytest
+
+from support import cli, topology
+from support.wait import TIMEOUT
+
+EXAMPLES = sorted(topology.ROOT.glob("services/*/examples/*.rs"))
+
+
+@pytest.fixture(scope="module")
+def programs(docker) -> pathlib.Path:
+    """The directory of the example programs. `cargo test` has usually built them."""
+    command = ["cargo", "test", "--locked", "--workspace", "--no-run"]
+    topology.run(*command, timeout=topology.BUILD_TIMEOUT)
+    return cli.build().parent / "examples"
+
+
+@pytest.mark.parametrize("example", EXAMPLES, ids=lambda path: path.stem)
+def test_example_succeeds_against_its_system(request, programs, tmp_path, example):
+    def run(*command) -> str:
+        options = {"stdout": subprocess.PIPE, "text": True, "timeout": TIMEOUT}
+        return subprocess.run(command, cwd=tmp_path, check=True, **options).stdout
+
+    system = example.parent.parent.name
+    documented = re.findall(r"(?m)^//! ((?:ensemble|cargo) .*)$", example.read_text())
+    start = f"ensemble up {system} --detach"
+    assert documented == [start, f"cargo run -p {system} --example {example.stem}"]
+    request.addfinalizer(lambda: run(cli.PROGRAM, "down"))
+    run(cli.PROGRAM, *start.split()[1:])
+    output = run(programs / example.stem)
+    print(output)
+    assert output.strip()
