@@ -9,6 +9,7 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -78,13 +79,14 @@ class Terminal:
         path = f"{self.directory}/bin:{cli.PROGRAM.parent}:{os.environ['PATH']}"
         return {
             "cwd": self.directory,
-            "env": {**os.environ, "PATH": path},
+            "env": {**os.environ, "PATH": path, "NO_COLOR": "1"},
             "stdin": subprocess.DEVNULL,
             "stderr": subprocess.STDOUT,
         }
 
-    def run(self, commands: str) -> str:
-        """Runs commands that must all succeed, and returns their output."""
+    def run(self, commands: str, *, in_terminal: bool = False) -> str:
+        """Runs commands that must all succeed, and returns their output. In a terminal they print
+        for people instead of scripts, and only the standard output is returned."""
         # A short fault test is enough, because `cargo test` runs one for every system.
         commands = re.sub(r"(?m)^(ensemble test \w+)$", r"\1 --for 3s", commands)
         # After a crash, a busy machine needs more than the default timeout of five seconds.
@@ -92,6 +94,9 @@ class Terminal:
         # The new leader has 300 ms to take over, which a busy machine may miss.
         commands = re.sub(r"(?m)^(ensemble raft .*transfer)$", r"\1 || \1 || \1", commands)
         bash = [*self.prefix, "bash", "-euc", f"shopt -s expand_aliases\n{commands}"]
+        if in_terminal:
+            line = f"{shlex.join(bash)} 2>errors.log || {{ cat errors.log; exit 1; }}"
+            bash = ["script", "--quiet", "--return", "--command", line, "/dev/null"]
         result = subprocess.run(bash, stdout=subprocess.PIPE, text=True, **self.options())
         code, output = result.returncode, result.stdout
         assert code == 0, f"{commands}\nprinted:\n{output[-1500:]}"
@@ -99,7 +104,7 @@ class Terminal:
 
     def run_block(self, block: markdown.Block) -> None:
         """Runs a block, and compares its output with the documented one."""
-        output = self.run(block.commands)
+        output = self.run(block.commands, in_terminal=block.output is not None)
         if block.output is not None:
             matches = markdown.output_matches(block.output, output)
             assert matches, f"{block.commands}\ndocumented:\n{block.output}\nprinted:\n{output}"

@@ -28,8 +28,9 @@ def blocks(text: str) -> list[Block]:
 
 
 def normalize(output: str) -> list[str]:
-    """The lines of an output, with 0 for each run of digits and one space between words."""
-    return [" ".join(line.split()) for line in re.sub(r"\d+", "0", output).strip().splitlines()]
+    """The lines of an output, with 0 for each number or duration and one space between words."""
+    output = re.sub(r"\d+( m?s\b)?", "0", output)
+    return [" ".join(line.split()) for line in output.strip().splitlines()]
 
 
 def output_matches(documented: str, printed: str) -> bool:
