@@ -53,7 +53,7 @@ pub(crate) enum WorkerMessage {
     /// All reports up to this number are in the database.
     Acknowledged(u64),
     /// Closes the connection with an error.
-    Close(tonic::Status),
+    Close(Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// The channel to a worker.

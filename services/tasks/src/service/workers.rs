@@ -137,7 +137,7 @@ impl WorkerService for Service {
                 () = sender.closed() => Ok(()),
             };
             if let Err(status) = served {
-                let _ = sender.send(WorkerMessage::Close(status)).await;
+                let _ = sender.send(WorkerMessage::Close(status.into())).await;
             }
             if let Some((session, _)) = connection.session {
                 connection.service.master.detach(session, number).await;
@@ -172,7 +172,7 @@ fn write_message(message: WorkerMessage, lease_ms: u64) -> Result<pb::WorkRespon
                 response.lost = lost.into_iter().map(wire::write_attempt_id).collect();
             }
         }
-        WorkerMessage::Close(status) => return Err(status),
+        WorkerMessage::Close(error) => return Err(Status::from_error(error)),
     }
     Ok(response)
 }
