@@ -11,8 +11,10 @@ use chassis::{CommonSettings, Role, Settings as _};
 use crate::compose::plan::Unit;
 use crate::terminal::suggest::nearest;
 
-/// Settings that the supervisor decides, and what to do instead.
-const RESERVED: [(&str, &str); 2] = [
+/// Variables that a user cannot set, and what to do instead.
+const RESERVED: [(&str, &str); 3] = [
+    // If the former name were ignored, `off` would leave fault injection on.
+    ("CHASSIS_FAULTS", "it is now called ENSEMBLE_FAULTS"),
     ("ENSEMBLE_TLS_DIR", "each service has its own certificate; use --certs DIRECTORY"),
     ("ENSEMBLE_EXIT_WITH_PARENT", "services always end with their supervisor; unset it"),
 ];

@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 const HISTORY_LIMIT: usize = 1_000;
 
 pub(crate) struct LineReader {
-    /// `None` if standard input is a file or a pipe.
+    /// `None` if standard input or output is a file or a pipe.
     editor: Option<Arc<Mutex<DefaultEditor>>>,
     history_file: PathBuf,
 }
@@ -23,24 +23,25 @@ impl LineReader {
     pub(crate) fn new(history_file: PathBuf) -> io::Result<Self> {
         let open = || {
             let config = Config::builder().max_history_size(HISTORY_LIMIT)?;
-            let config = config.history_ignore_space(true).auto_add_history(true).build();
-            let mut editor = DefaultEditor::with_config(config)?;
+            let config = config.history_ignore_space(true).auto_add_history(true);
+            // Otherwise several pasted lines would be one command.
+            let mut editor = DefaultEditor::with_config(config.bracketed_paste(false).build())?;
             // The file does not exist before the first line.
             let _ = editor.load_history(&history_file);
             Ok::<_, ReadlineError>(Arc::new(Mutex::new(editor)))
         };
-        let editor = io::stdin().is_terminal().then(open).transpose().map_err(io::Error::other)?;
+        let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
+        let editor = is_terminal.then(open).transpose().map_err(io::Error::other)?;
         Ok(Self { editor, history_file })
-    }
-
-    pub(crate) fn is_interactive(&self) -> bool {
-        self.editor.is_some()
     }
 
     /// Returns the next line, or `None` at the end of the input or after Ctrl-C at the prompt.
     /// Another thread reads, so that connections are kept alive meanwhile.
     pub(crate) async fn read(&self, prompt: &str) -> io::Result<Option<String>> {
         let Some(editor) = self.editor.clone() else {
+            if io::stdin().is_terminal() {
+                eprint!("{prompt}> ");
+            }
             return spawn_blocking(|| io::stdin().lines().next().transpose()).await?;
         };
         let (prompt, file) = (format!("{prompt}> "), self.history_file.clone());
@@ -57,6 +58,10 @@ fn edit(editor: &mut DefaultEditor, prompt: &str, history: &Path) -> io::Result<
             Ok(Some(line))
         }
         Err(ReadlineError::Eof | ReadlineError::Interrupted) => Ok(None),
+        Err(ReadlineError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            eprintln!("ensemble: the line is not UTF-8; with --escaped, write a byte as \\xff");
+            Ok(Some(String::new()))
+        }
         Err(error) => Err(io::Error::other(error)),
     }
 }

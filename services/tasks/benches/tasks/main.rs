@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::{Parser, ValueEnum};
 use testing::bench::{self, Options};
 
-use self::peers::Peers;
+use self::peers::Baselines;
 
 /// Measure the job runner, and print each figure beside those of its peers in the same run
 ///
@@ -44,7 +44,7 @@ enum Part {
 
 fn main() -> ExitCode {
     let Cli { options, python, redis } = Cli::parse();
-    let (quick, peers) = (options.quick, Peers { python, redis });
+    let (quick, peers) = (options.quick, Baselines { python, redis });
     bench::run(options.measure(async |part| {
         let section = match part {
             Part::Memory => parts::memory().await?,

@@ -13,7 +13,7 @@ use testing::bench::usage;
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, shell_command};
-use crate::peers::Peers;
+use crate::peers::Baselines;
 
 const CLIENTS: usize = 64;
 
@@ -119,7 +119,7 @@ async fn run_tasks(cluster: &Cluster, count: usize) -> anyhow::Result<f64> {
     Ok((count / CLIENTS * CLIENTS) as f64 / started.elapsed().as_secs_f64())
 }
 
-pub(super) async fn shell(peers: &Peers, quick: bool) -> anyhow::Result<Section> {
+pub(super) async fn shell(peers: &Baselines, quick: bool) -> anyhow::Result<Section> {
     let (rounds, count) = if quick { (1, 500) } else { (3, 5_000) };
     let (mut ours, mut celery, mut dask) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {

@@ -8,12 +8,12 @@ use testing::bench::process::{Process, free_addresses};
 
 use crate::cluster::Cluster;
 
-pub(super) struct Peers {
+pub(super) struct Baselines {
     pub(super) python: Option<PathBuf>,
     pub(super) redis: PathBuf,
 }
 
-impl Peers {
+impl Baselines {
     /// Tasks per second of Celery, whose queue is on disk.
     pub(super) async fn celery(&self, count: usize) -> anyhow::Result<Option<f64>> {
         let Some(python) = &self.python else { return Ok(None) };

@@ -1,6 +1,6 @@
 //! `ensemble SYSTEM shell`: runs commands from standard input, one per line.
 
-use std::io;
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -24,12 +24,12 @@ pub(super) async fn run(
     let (mut prompt, mut code) = (definition.get_name().to_owned(), 0);
     let reader = LineReader::new(history_file)?;
     // Ctrl-C aborts a script. Interactively, it cancels a command or exits the shell.
-    let is_script = !reader.is_interactive();
+    let is_script = !io::stdin().is_terminal();
     loop {
         let line = tokio::select! {
             line = reader.read(&prompt) => line?,
             // After the first command, Ctrl-C no longer kills the process automatically.
-            _ = tokio::signal::ctrl_c(), if is_script => return Ok(INTERRUPTED),
+            _ = tokio::signal::ctrl_c() => return Ok(if is_script { INTERRUPTED } else { code }),
         };
         let Some(line) = line else { return Ok(code) };
         let words = match split_line(&definition, &line) {
