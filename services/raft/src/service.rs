@@ -47,6 +47,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping leader waits for another node to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Short, because a node that misses its own membership would join again after a removal.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a restarted member waits for a leader before it requests to be added again.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -203,6 +206,7 @@ impl Service {
             Err(error) => return tracing::error!(%error, "cannot reach the cluster to join it"),
         };
         let started = tokio::time::Instant::now();
+        let mut retry_at = started;
         loop {
             let Ok(view) = self.view().await else { return };
             let is_member = view.members.iter().any(|member| member.id == id);
@@ -211,7 +215,8 @@ impl Service {
             }
             // A member that was removed while it was down still finds itself in its log, but hears
             // from no leader.
-            if !is_member || started.elapsed() > LEADER_TIMEOUT {
+            let must_join = !is_member || started.elapsed() > LEADER_TIMEOUT;
+            if must_join && retry_at <= tokio::time::Instant::now() {
                 let request = pb::AddMemberRequest {
                     id: id.0,
                     address: address.clone(),
@@ -219,11 +224,12 @@ impl Service {
                     ..<_>::default()
                 };
                 match client.send(request).await {
-                    Ok(_) => tracing::info!(%address, "sent a request to join the cluster"),
+                    Ok(_) => return tracing::info!(%address, "joined the cluster"),
                     Err(error) => tracing::warn!(%error, "not a member yet; retrying"),
                 }
+                retry_at = tokio::time::Instant::now() + JOIN_RETRY_INTERVAL;
             }
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            tokio::time::sleep(JOIN_POLL_INTERVAL).await;
         }
     }
 

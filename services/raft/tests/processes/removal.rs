@@ -70,3 +70,16 @@ async fn removed_member_sends_its_clients_to_another_node() {
     client.send_to_any(stale).await.unwrap();
     client.session().send(put("k", "1")).await.unwrap();
 }
+
+#[tokio::test]
+async fn node_that_is_removed_right_after_joining_does_not_join_again() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.run(4);
+    cluster.wait_for_voter(4).await;
+    cluster.remove(4).await;
+    // Nothing signals that a node does not retry, so this waits for two retry intervals.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.kill(4);
+    let members = cluster.status(cluster.leader().await).await.members;
+    assert_eq!(members.len(), 3, "{members:?}");
+}
