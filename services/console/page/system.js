@@ -132,4 +132,8 @@ const isScalar = (node) => (name) => {
   return value === null || typeof value !== "object";
 };
 
-const cell = (value) => (value === null || value === undefined ? "–" : truncate(String(value), 24));
+/** A field that is null at one node may be an object at another. */
+function cell(value) {
+  if (value === null || value === undefined) return "–";
+  return truncate(typeof value === "object" ? JSON.stringify(value) : String(value), 24);
+}
