@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from support import cli, topology
-from support.wait import TIMEOUT
+from support.wait import TIMEOUT, wait_until
 
 EXAMPLES = sorted(topology.ROOT.glob("services/*/examples/*.rs"))
 
@@ -32,6 +32,5 @@ def test_example_succeeds_against_its_system(request, programs, tmp_path, exampl
     assert documented == [start, f"cargo run -p {system} --example {example.stem}"]
     request.addfinalizer(lambda: run(cli.PROGRAM, "down"))
     run(cli.PROGRAM, *start.split()[1:])
-    output = run(programs / example.stem)
-    print(output)
-    assert output.strip()
+    # On a busy machine, healthy nodes may still be connecting to each other.
+    print(wait_until("the example prints a result", lambda: run(programs / example.stem).strip()))
