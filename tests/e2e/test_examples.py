@@ -21,16 +21,15 @@ def programs(docker) -> pathlib.Path:
 
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda path: path.stem)
-def test_example_succeeds_against_its_system(request, programs, tmp_path, example):
-    def run(*command) -> str:
+def test_example_succeeds_against_its_system(programs, tmp_path, example):
+    def run() -> str:
         options = {"stdout": subprocess.PIPE, "text": True, "timeout": TIMEOUT}
-        return subprocess.run(command, cwd=tmp_path, check=True, **options).stdout
+        return subprocess.run([programs / example.stem], cwd=tmp_path, check=True, **options).stdout
 
     system = example.parent.parent.name
     documented = re.findall(r"(?m)^//! ((?:ensemble|cargo) .*)$", example.read_text())
     start = f"ensemble up {system} --detach"
     assert documented == [start, f"cargo run -p {system} --example {example.stem}"]
-    request.addfinalizer(lambda: run(cli.PROGRAM, "down"))
-    run(cli.PROGRAM, *start.split()[1:])
-    # On a busy machine, healthy nodes may still be connecting to each other.
-    print(wait_until("the example prints a result", lambda: run(programs / example.stem).strip()))
+    with cli.up(system, tmp_path):
+        # On a busy machine, healthy nodes may still be connecting to each other.
+        print(wait_until("the example prints a result", lambda: run().strip()))

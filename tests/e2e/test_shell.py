@@ -3,7 +3,6 @@
 import contextlib
 import json
 import os
-import subprocess
 
 import pexpect
 import pytest
@@ -34,16 +33,11 @@ def enter(child, keys: str, response: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def directory(request, docker, tmp_path_factory):
+def directory(docker, tmp_path_factory):
     """A directory in which the text system runs."""
     path = tmp_path_factory.mktemp("shell")
-
-    def ensemble(*arguments: str) -> None:
-        subprocess.run([cli.build(), *arguments], cwd=path, check=True, timeout=TIMEOUT)
-
-    request.addfinalizer(lambda: ensemble("down"))
-    ensemble("up", "text", "--detach")
-    return path
+    with cli.up("text", path):
+        yield path
 
 
 def test_lines_can_be_edited_and_recalled_in_a_later_shell(directory):

@@ -1,9 +1,12 @@
 """Builds and runs the `ensemble` command."""
 
+import contextlib
 import functools
 import pathlib
+import subprocess
 
 from support import topology
+from support.wait import TIMEOUT
 
 # The debug build, because `cargo test` has already built it.
 PROGRAM = topology.ROOT / "target/debug/ensemble"
@@ -20,3 +23,14 @@ def build() -> pathlib.Path:
 def ensemble(*arguments: str) -> str:
     """Runs a command that must succeed, and returns its output."""
     return topology.run(str(build()), *arguments)
+
+
+@contextlib.contextmanager
+def up(system: str, directory: pathlib.Path):
+    """Runs a system as local processes in a directory, during a `with` block."""
+    options = {"cwd": directory, "check": True, "timeout": TIMEOUT}
+    try:
+        subprocess.run([build(), "up", system, "--detach"], **options)
+        yield
+    finally:
+        subprocess.run([PROGRAM, "down"], **options)
