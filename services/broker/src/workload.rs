@@ -30,6 +30,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(run_client(client)),
     finish: None,
     check: check_history,
+    limits: &[],
     nemesis: NemesisConfig {
         max_faulty: |nodes| nodes,
         is_target: |view| view["service_port"].is_u64(),

@@ -28,14 +28,13 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(save_and_find(client)),
     finish: Some(|client| Box::pin(read_saved(client))),
     check: |history| vec![no_lost_keys(history), returns_saved_values(history)],
+    limits: &[],
     nemesis: NemesisConfig {
-        role: "chord-node",
-        kinds: FaultKind::ALL,
+        kinds: FaultKind::IN_MEMORY,
         // Each key is on three nodes.
         max_faulty: |nodes| nodes.saturating_sub(1).min(2),
         is_target: |_| false,
-        // Everything is in memory: the keys have to be copied again.
-        recovery_time: Duration::from_secs(5),
+        ..NemesisConfig::of_processes("chord-node")
     },
     bugs: bugs::BUGS,
 };

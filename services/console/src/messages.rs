@@ -69,7 +69,7 @@ impl ActiveFaults {
     pub(crate) fn apply(&mut self, fault: &Injection, at: u64) {
         match fault {
             Injection::Suspend { for_ms } => self.suspended_until = Some(at + u64::from(*for_ms)),
-            Injection::Crash | Injection::Heal => *self = Self::default(),
+            Injection::Crash | Injection::PowerLoss | Injection::Heal => *self = Self::default(),
             Injection::Partition { peers, direction } => {
                 let partition = Partition { peers: peers.clone(), direction: *direction };
                 // A repeated partition is recorded once.

@@ -35,13 +35,12 @@ pub static WORKLOAD: Workload = Workload {
             check_last_writer_wins(history),
         ]
     },
+    limits: &[],
     nemesis: NemesisConfig {
-        role: "gossip-node",
-        kinds: FaultKind::ALL,
+        kinds: FaultKind::IN_MEMORY,
         max_faulty: |nodes| nodes / 3,
         is_target: |_| false,
-        // Everything is in memory: a restarted member has to receive it again.
-        recovery_time: Duration::from_secs(1),
+        ..NemesisConfig::of_processes("gossip-node")
     },
     bugs: bugs::BUGS,
 };

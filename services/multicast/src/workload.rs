@@ -31,14 +31,13 @@ pub static WORKLOAD: Workload = Workload {
     check: |history| {
         vec![check_total_order(history), check_agreement(history), check_fifo_order(history)]
     },
+    limits: &[],
     nemesis: NemesisConfig {
-        role: "multicast-node",
-        kinds: FaultKind::ALL,
+        kinds: FaultKind::IN_MEMORY,
         // A majority keeps running.
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_target: |_| false,
-        // Everything is in memory: a restarted node counts again when it has joined.
-        recovery_time: Duration::from_secs(2),
+        ..NemesisConfig::of_processes("multicast-node")
     },
     bugs: bugs::BUGS,
 };

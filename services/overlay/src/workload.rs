@@ -4,7 +4,6 @@
 mod bugs;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use fault_test::{CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Workload};
 use rand::seq::IndexedRandom as _;
@@ -34,12 +33,12 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(forward(client)),
     finish: None,
     check: |history| vec![check_missing_reported(history), check_results(history)],
+    limits: &[],
     nemesis: NemesisConfig {
-        role: "overlay",
-        kinds: FaultKind::ALL,
+        kinds: FaultKind::IN_MEMORY,
         max_faulty: |nodes| nodes / 2,
         is_target: |_| false,
-        recovery_time: Duration::ZERO,
+        ..NemesisConfig::of_processes("overlay")
     },
     bugs: bugs::BUGS,
 };

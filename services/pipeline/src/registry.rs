@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::Context as _;
-use chassis::platform::write_durably;
+use chassis::disk::write_durably;
 use chassis::{Events, Shutdown};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -24,6 +24,7 @@ pub static WORKLOAD: Workload = Workload {
     },
     finish: None,
     check: |history| vec![check_squares(history), check_results(history)],
+    limits: &[],
     nemesis: NemesisConfig {
         max_faulty: |nodes| nodes / 2,
         is_target: |view| view["role"] == "active",

@@ -18,6 +18,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(run_client(client)),
     finish: None,
     check: check_history,
+    limits: &[],
     nemesis: NemesisConfig::of_processes("primes"),
     bugs: bugs::BUGS,
 };

@@ -34,13 +34,13 @@ pub static WORKLOAD: Workload = Workload {
     },
     finish: None,
     check: |history| vec![check_linearizability(history), check_watch(history)],
+    limits: &[],
     nemesis: NemesisConfig {
-        role: "raft-node",
-        kinds: FaultKind::ALL,
+        kinds: FaultKind::IN_MEMORY,
         // A majority keeps running.
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_target: |view| view["role"] == "leader",
-        recovery_time: Duration::ZERO,
+        ..NemesisConfig::of_processes("raft-node")
     },
     bugs: bugs::BUGS,
 };

@@ -46,6 +46,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(submit(client)),
     finish: Some(|client| Box::pin(read_all(client))),
     check: |history| vec![check_ends_once(history), check_no_overlap(history)],
+    limits: &[],
     nemesis: NemesisConfig {
         max_faulty: |nodes| nodes / 2,
         // A master.

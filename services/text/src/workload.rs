@@ -21,6 +21,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(run_client(client)),
     finish: None,
     check: check_history,
+    limits: &[],
     nemesis: NemesisConfig::of_processes("text"),
     bugs: bugs::BUGS,
 };

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
-use chassis::platform::write_durably;
+use chassis::disk::write_durably;
 
 /// The file of one node.
 #[derive(Clone, Debug)]

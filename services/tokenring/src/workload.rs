@@ -28,13 +28,13 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(lock(client)),
     finish: None,
     check: |history| vec![check_unique(history), check_mutual_exclusion(history)],
+    limits: &[],
     nemesis: NemesisConfig {
-        role: "tokenring-node",
-        kinds: FaultKind::ALL,
+        kinds: FaultKind::IN_MEMORY,
         // One node alone keeps the lock available.
         max_faulty: |nodes| nodes.saturating_sub(1),
         is_target: |view| view["has_token"] == true,
-        recovery_time: Duration::ZERO,
+        ..NemesisConfig::of_processes("tokenring-node")
     },
     bugs: bugs::BUGS,
 };

@@ -31,6 +31,7 @@ pub static WORKLOAD: Workload = Workload {
     client: |client| Box::pin(put_and_get(client)),
     finish: None,
     check,
+    limits: &[],
     nemesis: NemesisConfig::of_processes("transfer"),
     bugs: bugs::BUGS,
 };

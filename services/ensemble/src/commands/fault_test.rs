@@ -2,12 +2,12 @@
 
 mod bug;
 mod cluster;
+mod output;
 mod show;
 
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf, absolute};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,18 +16,22 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::platform::StopSignals;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
-use command::VIOLATED;
-use fault_test::{FaultKind, TestRun, Workload};
+use command::{INCONCLUSIVE, VIOLATED};
+use fault_test::{FaultKind, TestRun, Verdict, Workload};
 use jiff::SignedDuration;
 
 use self::cluster::{Processes, Volumes};
+use self::output::Output;
 use self::show::ProgressDisplay;
 use super::Context;
-use crate::supervisor::state::StateDirectory;
 use crate::supervisor::stop_signals;
 
 /// The valid values of `--for`.
 const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
+
+/// The mean duration of a short fault, in a default run and with `--quick`.
+const SHORT_FAULT: Duration = Duration::from_secs(2);
+const QUICK_SHORT_FAULT: Duration = Duration::from_millis(700);
 
 /// The system to test, and the options.
 #[derive(Clone, Debug)]
@@ -40,9 +44,12 @@ pub(crate) struct Arguments {
 // The options that the tests of all systems share.
 #[derive(Clone, Debug, Args)]
 struct Options {
-    /// How long to inject faults, such as 30s, 5m or 1h
-    #[arg(long = "for", value_name = "TIME", default_value = "30s", value_parser = duration)]
-    length: Duration,
+    /// How long to inject faults, such as 30s, 5m or 1h [default: until each kind has taken effect]
+    #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+    length: Option<Duration>,
+    /// Give the nodes shorter timeouts, so that shorter faults exceed them
+    #[arg(long, conflicts_with = "running")]
+    quick: bool,
     /// The kinds of faults to inject [default: all that the system tolerates]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<FaultKind>,
@@ -68,7 +75,7 @@ struct Options {
     output: Option<PathBuf>,
     /// Inject a bug into the algorithm in the simulator, and print a counterexample
     #[arg(long, value_name = "NAME", conflicts_with_all =
-        ["length", "faults", "without_faults", "clients", "rate", "running", "output"])]
+        ["length", "quick", "faults", "without_faults", "clients", "rate", "running"])]
     bug: Option<String>,
 }
 
@@ -78,16 +85,13 @@ impl Args for Arguments {
             let bugs = workload.bugs.iter();
             let bugs = bugs.map(|bug| PossibleValue::new(bug.name).help(bug.about));
             let bugs = PossibleValuesParser::new(bugs);
-            let has_network_faults =
-                workload.nemesis.kinds.iter().any(|kind| kind.is_network_fault());
-            let kinds = FaultKind::value_variants().iter();
-            let kinds = kinds.filter(|kind| has_network_faults || !kind.is_network_fault());
-            let kinds = PossibleValuesParser::new(kinds.filter_map(ValueEnum::to_possible_value));
+            let kinds = workload.nemesis.kinds.iter().filter_map(ValueEnum::to_possible_value);
+            let kinds = PossibleValuesParser::new(kinds);
             let kinds = kinds.try_map(|kind| FaultKind::from_str(&kind, false));
             let command = Options::augment_args(Command::new(workload.system));
             let command = command.about(workload.about);
             let command = command.mut_arg("faults", |faults| faults.value_parser(kinds));
-            command.mut_arg("bug", |bug| bug.value_parser(bugs))
+            command.mut_arg("bug", |bug| bug.value_parser(bugs).hide(workload.bugs.is_empty()))
         };
         command
             .subcommand_required(true)
@@ -127,34 +131,12 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 
 pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
     let Arguments { workload, options } = arguments;
+    let output = Output::new(workload.system, options.output.as_deref(), context)?;
     if let Some(name) = &options.bug {
-        return bug::run(workload, name, options.seed, context.palette);
+        return bug::run(workload, name, options.seed, &output, context.palette);
     }
     let signals = stop_signals()?;
-    let chosen = options.output.as_deref().map(absolute).transpose()?;
-    // The processes run in a state directory, because nothing outside of one may be deleted.
-    let state = chosen
-        .as_deref()
-        .map_or_else(|| context.directory(), |it| Ok(StateDirectory::within(it)))?;
-    let default_output = state.path().join("test").join(workload.system);
-    let output = chosen.unwrap_or_else(|| default_output.clone());
-    let (report, history) = (output.join("report.html"), output.join("history.jsonl"));
-    if output != default_output {
-        check_replaceable(&report, fault_test::is_report)?;
-        check_replaceable(&history, fault_test::is_history)?;
-    }
-    state.create()?;
-    fs::create_dir_all(&output).with_context(|| format!("cannot make {}", output.display()))?;
-    // A short number is easier to share.
-    let seed = options.seed.unwrap_or_else(|| chassis::seed() % 1_000_000);
-    let kinds = match (options.without_faults, options.faults.is_empty()) {
-        (true, _) => Vec::new(),
-        (false, true) => workload.nemesis.kinds.to_vec(),
-        (false, false) => options.faults.clone(),
-    };
-    let period = Duration::from_secs(1) / u32::try_from(options.rate)?;
-    let clients = options.clients;
-    let plan = fault_test::Options { seed, length: options.length, clients, period, kinds };
+    let plan = plan(workload, &options)?;
     let test_run = if options.running {
         let processes = Processes::new(workload.system, context, Volumes::new())?;
         test(workload, &plan, processes, signals).await?
@@ -162,33 +144,53 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         let work = async |context: &Context, volumes| {
             test(workload, &plan, Processes::new(workload.system, context, volumes)?, signals).await
         };
-        let project = default_output.join("cluster");
-        cluster::with_topology(workload.system, &project, context, work).await?
+        let settings = plan.timing.settings;
+        cluster::with_topology(workload.system, &output.cluster(), settings, context, work).await?
     };
-    let write = |path: &PathBuf, text: String| {
-        fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
-    };
-    write(&report, fault_test::html(workload, command_line(workload, &options, seed), &test_run))?;
-    write(&history, fault_test::json_lines(&test_run.history))?;
-    let summary = show::summary(workload, seed, &test_run, &report);
+    let command = command_line(workload, &options, plan.seed);
+    let report = output.write(workload.system, workload.about, command, &test_run)?;
+    let summary = show::summary(workload.system, Some(plan.seed), &test_run, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
-    Ok(if test_run.passed() { ExitCode::SUCCESS } else { ExitCode::from(VIOLATED) })
+    Ok(exit_code(test_run.verdict()))
 }
 
-/// Fails if the file exists, unless its beginning shows that an earlier run wrote it.
-fn check_replaceable(path: &Path, is_from_a_run: fn(&str) -> bool) -> Result<()> {
-    let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(()) };
-    let mut beginning = Vec::new();
-    if metadata.is_file() {
-        let read = File::open(path).and_then(|file| file.take(1 << 20).read_to_end(&mut beginning));
-        read.with_context(|| format!("cannot read {}", path.display()))?;
+fn exit_code(verdict: Verdict) -> ExitCode {
+    match verdict {
+        Verdict::Passed => ExitCode::SUCCESS,
+        Verdict::Failed => ExitCode::from(VIOLATED),
+        Verdict::Inconclusive => ExitCode::from(INCONCLUSIVE),
     }
-    ensure!(
-        metadata.is_file() && is_from_a_run(&String::from_utf8_lossy(&beginning)),
-        "{} exists, and is not from an earlier run; move it, or choose another --output",
-        path.display()
-    );
-    Ok(())
+}
+
+fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
+    let mut kinds = match (options.without_faults, options.faults.is_empty()) {
+        (true, _) => Vec::new(),
+        (false, true) => workload.nemesis.kinds.to_vec(),
+        (false, false) => options.faults.clone(),
+    };
+    kinds.sort_unstable();
+    kinds.dedup();
+    if options.running {
+        ensure!(
+            !options.faults.contains(&FaultKind::Wipe),
+            "--faults wipe would delete the data of the running topology; remove --running"
+        );
+        kinds.retain(|kind| *kind != FaultKind::Wipe);
+    }
+    let (short_fault, timing) = match options.quick {
+        true => (QUICK_SHORT_FAULT, workload.nemesis.quick_timing),
+        false => (SHORT_FAULT, workload.nemesis.timing),
+    };
+    Ok(fault_test::Options {
+        // A short number is easier to share.
+        seed: options.seed.unwrap_or_else(|| chassis::seed() % 1_000_000),
+        length: options.length,
+        clients: options.clients,
+        period: Duration::from_secs(1) / u32::try_from(options.rate)?,
+        kinds,
+        short_fault,
+        timing,
+    })
 }
 
 async fn test(
@@ -218,12 +220,17 @@ async fn test(
 
 /// The command that repeats a run.
 fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
-    let seconds = options.length.as_secs_f64();
-    let mut line = format!("ensemble test {} --for {seconds}s --seed {seed}", workload.system);
-    line = format!("{line} --clients {} --rate {}", options.clients, options.rate);
-    if options.without_faults {
-        line += " --without-faults";
+    let mut line = format!("ensemble test {} --seed {seed}", workload.system);
+    if let Some(length) = options.length {
+        line = format!("{line} --for {}s", length.as_secs_f64());
     }
+    line = format!("{line} --clients {} --rate {}", options.clients, options.rate);
+    let flags = [
+        (options.quick, " --quick"),
+        (options.without_faults, " --without-faults"),
+        (options.running, " --running"),
+    ];
+    line.extend(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)));
     if !options.faults.is_empty() {
         let kinds: Vec<_> = options.faults.iter().map(|kind| kind.name()).collect();
         line = format!("{line} --faults {}", kinds.join(","));

@@ -6,12 +6,14 @@
 //! - [`process`]: roles, settings, start and shutdown.
 //! - [`server`]: ports, gRPC services, health and observation.
 //! - [`client`]: connections to other processes, retries and backoff.
+//! - [`disk`]: durable files, and the loss of their unsynced writes as an injected fault.
 //! - `driver`: the event loop that runs a protocol.
 //! - [`peers`]: the links between the nodes of a system.
 //! - [`telemetry`]: logs, metrics and traces.
 //! - [`platform`]: the code that differs between operating systems.
 
 pub mod client;
+pub mod disk;
 mod driver;
 pub mod peers;
 pub mod platform;
@@ -20,7 +22,7 @@ pub mod server;
 pub mod telemetry;
 
 pub use self::driver::event_loop::{EffectHandler, drive};
-pub use self::driver::faults::InjectedFaults;
+pub use self::driver::faults::{Delivery, Flow, InjectedFaults, NetworkFaults};
 pub use self::driver::inbox::{Inbox, InboxReceiver};
 pub use self::driver::pending_requests::PendingRequests;
 pub use self::peers::one_way::OneWayLink;

@@ -12,27 +12,11 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::path::Path;
-
 pub use self::port_owner::PortOwner;
 #[cfg(unix)]
 pub use self::unix::*;
 #[cfg(windows)]
 pub use self::windows::*;
-
-/// Replaces a file atomically: a crash leaves the old or the new content. Blocks until the new
-/// content is on disk.
-pub fn write_durably(path: &Path, text: &str) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    replace_file(&new, path)?;
-    // The new name is durable when its directory is.
-    open_directory(path.parent().unwrap_or(path))?.sync_all()
-}
 
 /// A signal to another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

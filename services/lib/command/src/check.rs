@@ -14,6 +14,8 @@ use crate::{Cell, Colour, Failure, Panel, Session, Table, paint};
 
 /// The exit code when a guarantee is violated.
 pub const VIOLATED: u8 = 3;
+/// The exit code when a fault test has neither passed nor failed.
+pub const INCONCLUSIVE: u8 = 4;
 /// The maximum number of observations that wait to be checked.
 const QUEUE_LIMIT: usize = 256;
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use clap::{Arg, ArgMatches, Command, Parser};
 
-pub use self::check::{Check, VIOLATED, report};
+pub use self::check::{Check, INCONCLUSIVE, VIOLATED, report};
 pub use self::execution::Execution;
 pub use self::output::{Failure, Output, OutputStream, Response};
 pub use self::panel::Panel;

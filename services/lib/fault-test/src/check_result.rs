@@ -1,5 +1,7 @@
 //! The result of one checker: passed, failed or inconclusive.
 
+use std::fmt;
+
 use serde::Serialize;
 
 /// The maximum number of operations that a violation names.
@@ -12,10 +14,36 @@ pub struct CheckResult {
     pub id: &'static str,
     /// The guarantee as a sentence.
     pub title: String,
+    /// When the guarantee does not apply, or how long it may take. Empty if it has no limit.
+    pub limit: &'static str,
     /// How many operations or observations were checked. With 0 the result is inconclusive.
     pub checked: u64,
     /// The violation, if the check failed.
     pub violation: Option<Violation>,
+    /// Why the check has neither passed nor failed.
+    pub inconclusive_reason: Option<String>,
+}
+
+/// The result of a check, or of a whole test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    /// The guarantee was checked, and no violation was found.
+    Passed,
+    /// There is a counterexample.
+    Failed,
+    /// The guarantee could not be checked.
+    Inconclusive,
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Passed => "passed",
+            Self::Failed => "failed",
+            Self::Inconclusive => "inconclusive",
+        })
+    }
 }
 
 /// The evidence that a guarantee was violated.
@@ -41,16 +69,25 @@ impl CheckResult {
             violation.operations.truncate(OPERATIONS_LIMIT);
             violation
         });
-        Self { id, title: title.into(), checked: checked as u64, violation }
+        let is_unchecked = checked == 0 && violation.is_none();
+        let inconclusive_reason = is_unchecked.then(|| "there was nothing to check".to_owned());
+        let (title, checked) = (title.into(), checked as u64);
+        Self { id, title, limit: "", checked, violation, inconclusive_reason }
     }
 
-    /// Returns whether the check passed, or `None` if it is inconclusive because nothing was
-    /// checked.
-    pub fn passed(&self) -> Option<bool> {
-        match (&self.violation, self.checked) {
-            (Some(_), _) => Some(false),
-            (None, 0) => None,
-            (None, _) => Some(true),
+    /// Makes the result inconclusive for this reason, unless the check has failed.
+    #[must_use]
+    pub fn inconclusive(mut self, reason: impl Into<String>) -> Self {
+        self.inconclusive_reason = self.violation.is_none().then(|| reason.into());
+        self
+    }
+
+    /// Whether the check has passed, failed or neither.
+    pub fn verdict(&self) -> Verdict {
+        match (&self.violation, &self.inconclusive_reason) {
+            (Some(_), _) => Verdict::Failed,
+            (None, Some(_)) => Verdict::Inconclusive,
+            (None, None) => Verdict::Passed,
         }
     }
 }

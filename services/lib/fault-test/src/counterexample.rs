@@ -1,19 +1,26 @@
 //! Searches simulations for a counterexample: a run in which an injected bug violates a guarantee.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::Workload;
-use crate::history::{Operation, Outcome};
+use crate::check_result::{CheckResult, Violation};
+use crate::faults::FaultKind;
+use crate::history::{Operation, Outcome, microseconds};
+use crate::observer::{NodeEvent, NodeStatus, NodeTimeline};
 use crate::simulation::Run;
+use crate::test_run::TestRun;
 
 /// The maximum number of seeds to try. A bug that needs more is too hard to find.
 const SEEDS_LIMIT: u64 = 5_000;
 /// After the first counterexample, this many more seeds are tried to find a shorter one.
 const MORE_SEEDS: u64 = 100;
 const EVENTS_LIMIT: usize = 12;
+/// How many of the last causes a counterexample shows, and how many partitions and pauses.
+const CAUSES_LIMIT: usize = 3;
 
 /// A deliberate violation of one rule of an algorithm, which the checkers must detect.
 pub struct InjectedBug {
@@ -39,6 +46,8 @@ pub struct Counterexample {
     pub reason: String,
     /// The events that led to the violation, with their times since the start.
     pub events: Vec<(Duration, String)>,
+    /// The whole simulation, for the report.
+    pub test_run: TestRun,
 }
 
 /// Runs simulations from the seed `first` on until one violates a guarantee. Returns the shortest
@@ -87,33 +96,68 @@ pub fn assert_finds_only_bugs(workload: &Workload, correct: fn(u64) -> Run) {
 }
 
 fn check_run(workload: &Workload, run: Run) -> Option<Counterexample> {
-    let (seed, attempts) = (0, 0);
-    if let Some(reason) = run.violation {
-        let events = relevant_events(&reason, run.events);
-        return Some(Counterexample { seed, attempts, guarantee: None, reason, events });
-    }
-    let results = (workload.check)(&run.history);
-    let result = results.into_iter().find(|result| result.violation.is_some())?;
-    let violation = result.violation?;
-    let operations =
-        violation.operations.iter().filter_map(|index| run.history.operations.get(*index));
-    let operations: Vec<_> = operations.collect();
-    let from = operations.iter().map(|operation| operation.began_us).min().unwrap_or_default();
-    let to = operations.iter().map(|operation| operation.ended_us).max().unwrap_or_default();
-    let (from, to) = (Duration::from_micros(from), Duration::from_micros(to));
-    let mut events = run.events;
-    events.retain(|(at, _)| (from..=to).contains(at));
+    let results = match &run.violation {
+        Some(reason) => {
+            let violation = Violation { reason: reason.clone(), operations: Vec::new() };
+            let title = "The invariants of the algorithm hold";
+            vec![CheckResult::new("test/invariants", title, 1, Some(violation))]
+        }
+        None => (workload.check)(&run.history),
+    };
+    let (title, violation) =
+        results.iter().find_map(|it| Some((&it.title, it.violation.as_ref()?)))?;
+    let guarantee = run.violation.is_none().then(|| title.clone());
+    let (reason, events) = (violation.reason.clone(), explain(&run, violation));
+    let test_run = test_run(workload, run, results);
+    Some(Counterexample { seed: 0, attempts: 0, guarantee, reason, events, test_run })
+}
+
+/// Returns the operations of a violation, the events of that time, and the causes and faults before.
+fn explain(run: &Run, violation: &Violation) -> Vec<(Duration, String)> {
+    let time = Duration::from_micros;
+    let operations = violation.operations.iter();
+    let operations: Vec<_> = operations.filter_map(|it| run.history.operations.get(*it)).collect();
+    let from = operations.iter().map(|operation| operation.began_us).min().unwrap_or(0);
+    let to = time(operations.iter().map(|operation| operation.ended_us).max().unwrap_or(u64::MAX));
+    let mut events = run.events.clone();
+    events.retain(|(at, _)| (time(from)..=to).contains(at));
     let mut events = relevant_events(&violation.reason, events);
-    let descriptions = operations
-        .iter()
-        .map(|operation| (Duration::from_micros(operation.ended_us), operation.to_string()));
-    let descriptions: Vec<_> = descriptions.collect();
-    let capacity = EVENTS_LIMIT.saturating_sub(descriptions.len());
-    events.drain(..events.len().saturating_sub(capacity));
-    events.extend(descriptions);
+    events.drain(..events.len().saturating_sub(EVENTS_LIMIT.saturating_sub(operations.len())));
+    events.extend(operations.iter().map(|it| (time(it.ended_us), it.to_string())));
+    let causes = run.causes.iter().filter(|(at, _)| *at <= to);
+    events.extend(causes.rev().take(CAUSES_LIMIT).map(|(at, line)| (*at, format!("bug: {line}"))));
+    let first = events.iter().map(|(at, _)| *at).min().unwrap_or_default();
+    let last = events.iter().map(|(at, _)| *at).max().unwrap_or_default();
+    // Crashes are among the events already.
+    let faults = run.history.faults.iter().filter(|fault| fault.kind != FaultKind::Kill);
+    let faults = faults.filter(|it| time(it.began_us) <= last && first <= time(it.ended_us));
+    events.extend(faults.take(CAUSES_LIMIT).map(|fault| {
+        let (kind, until) = (fault.kind.name(), time(fault.ended_us).as_secs_f64());
+        (time(fault.began_us), format!("fault: {kind} {}, until {until:.3} s", fault.description))
+    }));
     events.sort_by_key(|(at, _)| *at);
-    let guarantee = Some(result.title);
-    Some(Counterexample { seed, attempts, guarantee, reason: violation.reason, events })
+    events
+}
+
+/// Converts a simulation for the report. An event belongs to the node that its first word names.
+fn test_run(workload: &Workload, run: Run, mut results: Vec<CheckResult>) -> TestRun {
+    let Run { history, events, causes, .. } = run;
+    let event = |(at, text): (Duration, String)| {
+        let node = text.split([' ', ':']).next().unwrap_or_default().to_owned();
+        NodeEvent { node, at_us: microseconds(at), text }
+    };
+    let events: Vec<_> = events.into_iter().chain(causes).map(event).collect();
+    let faulty = history.faults.iter().flat_map(|fault| &fault.nodes);
+    let nodes: BTreeSet<_> = events.iter().map(|event| &event.node).chain(faulty).collect();
+    let timeline =
+        |node: &String| NodeTimeline { node: node.clone(), statuses: vec![(0, NodeStatus::Up)] };
+    let nodes = nodes.into_iter().map(timeline).collect();
+    let ends = history.operations.iter().map(|operation| operation.ended_us);
+    let ended_us = ends.chain(events.iter().map(|event| event.at_us)).max().unwrap_or(0);
+    results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
+    // A simulation has only some of the operations of a real run.
+    results.retain(|result| result.inconclusive_reason.is_none());
+    TestRun { history, results, problems: Vec::new(), nodes, events, ended_us }
 }
 
 /// Keeps the events that are relevant to a violation: those with the same subject, such as `term

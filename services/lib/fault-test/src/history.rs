@@ -1,24 +1,24 @@
 //! The history: every operation of every client, with its times and its outcome.
 
-use std::sync::{Mutex, MutexGuard};
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use serde::Serialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::check_result::{CheckResult, Violation};
+use crate::faults::Fault;
 
 /// The maximum number of operations in a history. The clients stop when it is full.
 const OPERATIONS_LIMIT: usize = 1_000_000;
 
 /// One operation of a client.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Operation {
     /// The number of the client.
     pub client: u64,
     /// The kind of the operation, such as `put`.
-    #[serde(rename = "operation")]
     pub name: &'static str,
     /// The arguments.
     pub input: Value,
@@ -27,13 +27,11 @@ pub struct Operation {
     /// When the client received the outcome, or stopped waiting, in microseconds since the start.
     pub ended_us: u64,
     /// Whether it took effect.
-    #[serde(flatten)]
     pub outcome: Outcome,
 }
 
 /// The outcome of an operation. Jepsen calls the three `ok`, `fail` and `info`.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     /// It succeeded with this response.
     Succeeded(Value),
@@ -43,11 +41,13 @@ pub enum Outcome {
     Unknown(String),
 }
 
-/// All operations, in the order in which they began.
+/// All operations, in the order in which they began, and the faults that they met.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// The operations. Their indexes identify them in a [`Violation`].
     pub operations: Vec<Operation>,
+    /// The faults, in the order in which they began.
+    pub faults: Vec<Fault>,
 }
 
 impl Operation {
@@ -70,6 +70,25 @@ impl History {
     pub fn succeeded(&self, name: &str) -> impl Iterator<Item = (usize, &Operation, &Value)> {
         self.of(name)
             .filter_map(|(index, operation)| Some((index, operation, operation.response()?)))
+    }
+
+    /// The periods in which no fault was active and the system had recovered from the earlier
+    /// ones, in microseconds since the start. Guarantees of progress apply to them.
+    pub fn fault_free_periods(&self) -> Vec<Range<u64>> {
+        let (mut periods, mut from) = (Vec::new(), 0);
+        for fault in &self.faults {
+            periods.push(from..fault.began_us);
+            from = from.max(fault.recovered_us);
+        }
+        periods.push(from..u64::MAX);
+        periods.retain(|period| !period.is_empty());
+        periods
+    }
+
+    /// Whether an operation began and ended in one of the [`Self::fault_free_periods`].
+    pub fn is_fault_free(&self, operation: &Operation) -> bool {
+        let Operation { began_us, ended_us, .. } = *operation;
+        self.faults.iter().all(|fault| ended_us < fault.began_us || fault.recovered_us <= began_us)
     }
 
     /// Checks each response on its own, given the input of its operation.
@@ -100,11 +119,22 @@ pub(crate) struct Recorder {
     pub(crate) run: String,
     started: Instant,
     operations: Mutex<Vec<Operation>>,
+    faults: OnceLock<Vec<Fault>>,
 }
 
 impl Recorder {
     pub(crate) fn new(started: Instant) -> Self {
-        Self { run: format!("{:x}", chassis::seed()), started, operations: Mutex::default() }
+        let run = format!("{:x}", chassis::seed());
+        Self { run, started, operations: Mutex::default(), faults: OnceLock::new() }
+    }
+
+    /// Adds the faults, when the last one is over.
+    pub(crate) fn set_faults(&self, faults: Vec<Fault>) {
+        self.faults.set(faults).expect("the faults are added once");
+    }
+
+    fn faults(&self) -> Vec<Fault> {
+        self.faults.get().cloned().unwrap_or_default()
     }
 
     /// Returns the index of the operation, or `None` if the history is full.
@@ -149,7 +179,7 @@ impl Recorder {
     }
 
     pub(crate) fn history(&self) -> History {
-        History { operations: self.operations().clone() }
+        History { operations: self.operations().clone(), faults: self.faults() }
     }
 
     /// Removes and returns the history.
@@ -159,7 +189,7 @@ impl Recorder {
         for operation in &mut operations {
             operation.ended_us = operation.ended_us.min(end);
         }
-        History { operations }
+        History { operations, faults: self.faults() }
     }
 
     fn operations(&self) -> MutexGuard<'_, Vec<Operation>> {

@@ -1,10 +1,10 @@
 //! The fault test of a running system: `ensemble test SYSTEM`. Its parts have Jepsen's names.
 //!
 //! The clients of a [`Workload`] invoke operations at a steady rate while the nemesis injects
-//! faults into the nodes. The [`History`] records every operation and its outcome. Then the nemesis
-//! heals all faults, the system has to recover, and the checkers of the workload examine the
-//! history. The guarantees of `ensemble SYSTEM check` are checked too. Each result is passed,
-//! failed or inconclusive.
+//! faults into the nodes. The [`History`] records every operation and its outcome. The system has
+//! to recover after each fault, and in the end the checkers of the workload examine the history.
+//! The guarantees of `ensemble SYSTEM check` are checked too. The [`Verdict`] is passed, failed or
+//! inconclusive.
 //!
 //! A test must be able to fail. An [`InjectedBug`] violates one rule of an algorithm in the
 //! simulator, and the same checkers have to find a [`Counterexample`].
@@ -16,33 +16,42 @@ mod client;
 mod counterexample;
 mod faults;
 mod history;
+mod history_file;
 mod load;
+mod nemesis;
+pub mod network;
 mod observer;
 mod report;
 mod request_response;
 mod run;
+mod schedule;
 mod simulation;
+mod test_run;
 
 use std::fmt::{self, Debug};
 use std::pin::Pin;
 
 pub use command::Failure;
+pub use simulator::{FaultProfile, FaultRate};
 
-pub use self::check_result::{CheckResult, Violation};
+pub use self::check_result::{CheckResult, Verdict, Violation};
 pub use self::client::{Client, PendingOperation};
 pub use self::counterexample::{
     Counterexample, InjectedBug, assert_bugs_are_caught, assert_finds_only_bugs, find,
 };
-pub use self::faults::{Fault, FaultKind, NemesisConfig};
+pub use self::faults::{Fault, FaultKind, NemesisConfig, Timing};
 pub use self::history::{History, Operation, Outcome};
+pub use self::history_file::{is_history, json_lines};
 pub use self::load::Load;
+pub use self::nemesis::Cluster;
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
-pub use self::report::{html, is_history, is_report, json_lines};
+pub use self::report::{html, is_report};
 pub use self::request_response::{
     respond_to_each, simulate_service, swap_responses, truncate_randomly,
 };
-pub use self::run::{Cluster, Options, Progress, TestRun, run};
+pub use self::run::{Options, Progress, run};
 pub use self::simulation::{ChangeEffects, Model, Mutation, Run, persist_last, simulate};
+pub use self::test_run::{Outage, TestRun};
 
 /// The work of one client, which ends when [`Client::next`] returns false.
 pub type Work = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;
@@ -60,10 +69,19 @@ pub struct Workload {
     pub finish: Option<fn(Client) -> Work>,
     /// Runs the checkers on the complete history. It must be deterministic.
     pub check: fn(&History) -> Vec<CheckResult>,
+    /// The limit of each guarantee by its id, in the words of the system's README.
+    pub limits: &'static [(&'static str, &'static str)],
     /// The faults that the system tolerates.
     pub nemesis: NemesisConfig,
-    /// The bugs that can be injected in the simulator, at least three.
+    /// The bugs that can be injected into the algorithm in the simulator. A system without a
+    /// distributed algorithm has none.
     pub bugs: &'static [InjectedBug],
+}
+
+impl Workload {
+    fn limit(&self, id: &str) -> &'static str {
+        self.limits.iter().find(|(other, _)| *other == id).map_or("", |(_, limit)| limit)
+    }
 }
 
 impl Debug for Workload {

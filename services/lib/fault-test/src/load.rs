@@ -73,17 +73,29 @@ impl Load {
     }
 
     /// Stops the clients, does the final work of the workload, and returns the history.
-    pub async fn end(mut self, workload: &Workload) -> Result<History, Failure> {
+    pub async fn end(self, workload: &Workload) -> Result<History, Failure> {
+        let (history, failure) = self.end_anyway(workload).await;
+        failure.map_or(Ok(history), Err)
+    }
+
+    /// Like [`Self::end`], but returns the history even if the final work fails.
+    pub(crate) async fn end_anyway(mut self, workload: &Workload) -> (History, Option<Failure>) {
         self.stop.send_replace(true);
-        let all = async { while self.clients.join_next().await.is_some() {} };
+        let mut failure = None;
+        let all = async {
+            while let Some(result) = self.clients.join_next().await {
+                let panicked = |error| Err(Failure::new(format!("a client failed: {error}")));
+                failure = failure.take().or(result.unwrap_or_else(panicked).err());
+            }
+        };
         // The outcome of operations that take longer is unknown.
         let _ = timeout(self.frontend.deadline() + STOP_TIMEOUT, all).await;
         self.clients.shutdown().await;
         if let Some(finish) = workload.finish {
             self.stop.send_replace(false);
-            let timed_out = |_| Failure::new("the final operations after the faults timed out");
-            timeout(FINISH_TIMEOUT, finish(self.final_client)).await.map_err(timed_out)??;
+            let finished = timeout(FINISH_TIMEOUT, finish(self.final_client)).await;
+            failure = failure.or(finished.unwrap_or_else(|_| Err(Failure::new("timed out"))).err());
         }
-        Ok(self.recorder.take())
+        (self.recorder.take(), failure)
     }
 }

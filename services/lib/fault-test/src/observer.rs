@@ -1,7 +1,7 @@
 //! Observes the nodes during a fault test: records their status and events, finds the preferred
 //! targets of the nemesis, and checks the guarantees on their views.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -73,6 +73,7 @@ struct ObservedNode {
     started: Option<u64>,
     view: Option<Value>,
     is_faulty: bool,
+    disconnects: u64,
 }
 
 impl Observer {
@@ -92,6 +93,7 @@ impl Observer {
             started: None,
             view: None,
             is_faulty: false,
+            disconnects: 0,
         };
         let state = ObserverState {
             recorder: recorder.clone(),
@@ -138,19 +140,33 @@ impl Observer {
         }
     }
 
-    pub(crate) fn running(&self) -> BTreeSet<String> {
-        self.services(|status| status != NodeStatus::Down)
+    /// The latest view of each node, or the name of a service that is down.
+    pub(crate) fn views(&self) -> Result<Vec<Value>, String> {
+        let view = |node: &ObservedNode| {
+            let view = node.view.clone().filter(|_| node.status() != NodeStatus::Down);
+            view.ok_or_else(|| node.timeline.node.clone())
+        };
+        lock(&self.state).nodes.iter().map(view).collect()
+    }
+
+    /// How often the connection to each service has ended.
+    pub(crate) fn disconnects(&self) -> BTreeMap<String, u64> {
+        let state = lock(&self.state);
+        state.nodes.iter().map(|node| (node.timeline.node.clone(), node.disconnects)).collect()
     }
 
     /// The services that are preferred targets.
     pub(crate) fn targets(&self) -> BTreeSet<String> {
-        self.services(|status| status == NodeStatus::Leader)
+        let state = lock(&self.state);
+        let targets = state.nodes.iter().filter(|node| node.status() == NodeStatus::Leader);
+        targets.map(|node| node.timeline.node.clone()).collect()
     }
 
-    fn services(&self, is_wanted: impl Fn(NodeStatus) -> bool) -> BTreeSet<String> {
-        let state = lock(&self.state);
-        let wanted = state.nodes.iter().filter(|node| is_wanted(node.status()));
-        wanted.map(|node| node.timeline.node.clone()).collect()
+    /// The title of a guarantee that has not been checked yet.
+    pub(crate) fn unchecked_guarantee(&self) -> Option<String> {
+        let checker = &mut lock(&self.state).checker;
+        checker.tick(now());
+        checker.all().into_iter().find(|it| it.passed.is_none()).map(|it| it.title)
     }
 
     /// Returns the results of the checks, the timelines of the nodes, and their events.
@@ -187,6 +203,7 @@ impl ObserverState {
     }
 
     fn mark_down(&mut self, index: usize) {
+        self.nodes[index].disconnects += 1;
         self.nodes[index].set_status(self.recorder.elapsed_us(), NodeStatus::Down);
         self.check(index);
     }
@@ -219,7 +236,7 @@ fn check_result(guarantee: Guarantee) -> CheckResult {
     let Guarantee { id, title, passed, checked, evidence, .. } = guarantee;
     let violation = || Violation { reason: evidence.join("\n"), operations: Vec::new() };
     let violation = (passed == Some(false)).then(violation);
-    CheckResult { id, title, checked, violation }
+    CheckResult::new(id, title, usize::try_from(checked).unwrap_or(usize::MAX), violation)
 }
 
 fn lock(state: &Mutex<ObserverState>) -> MutexGuard<'_, ObserverState> {

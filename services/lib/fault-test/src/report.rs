@@ -1,16 +1,15 @@
-//! The report of a fault test: one HTML file without external resources, and the raw history.
+//! The report of a fault test: one HTML file without external resources.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::Workload;
+use crate::check_result::Verdict;
 use crate::faults::Fault;
-use crate::history::{History, Operation, Outcome};
+use crate::history::{Operation, Outcome};
 use crate::observer::{NodeEvent, NodeTimeline};
-use crate::run::{Outage, TestRun};
+use crate::test_run::{Outage, TestRun};
 
 const PAGE: &str = include_str!("../page/report.html");
 const STYLE: &str = include_str!("../page/report.css");
@@ -23,7 +22,8 @@ const OPERATIONS_LIMIT: usize = 100_000;
 struct Data<'a> {
     system: &'a str,
     about: &'a str,
-    passed: bool,
+    verdict: Verdict,
+    inconclusive_reasons: Vec<String>,
     /// The command that repeats the test.
     command: String,
     /// Milliseconds since 1970.
@@ -31,7 +31,7 @@ struct Data<'a> {
     ended_us: u64,
     results: Vec<ResultRow<'a>>,
     outages: Vec<Outage>,
-    faults: &'a [Fault],
+    faults: Vec<&'a Fault>,
     nodes: &'a [NodeTimeline],
     events: &'a [NodeEvent],
     /// The numbers of successful, failed and unknown operations.
@@ -45,7 +45,8 @@ struct Data<'a> {
 struct ResultRow<'a> {
     title: &'a str,
     checked: u64,
-    passed: Option<bool>,
+    limit: &'a str,
+    verdict: Verdict,
     reason: Option<&'a str>,
     /// Indexes into the operations of the page.
     operations: Vec<usize>,
@@ -54,8 +55,9 @@ struct ResultRow<'a> {
 /// Client, name, begin, end, kind of the outcome, input, and response or error.
 type Row<'a> = (u64, &'a str, u64, u64, usize, &'a Value, &'a Value);
 
-/// Writes the report as one HTML file.
-pub fn html(workload: &Workload, command: String, test_run: &TestRun) -> String {
+/// Writes the report as one HTML file. `system` names what was tested, `about` describes the test,
+/// and `command` repeats it.
+pub fn html(system: &str, about: &str, command: String, test_run: &TestRun) -> String {
     let history = &test_run.history;
     let step = history.operations.len().div_ceil(OPERATIONS_LIMIT).max(1);
     let violations = test_run.results.iter().flat_map(|result| &result.violation);
@@ -81,7 +83,8 @@ pub fn html(workload: &Workload, command: String, test_run: &TestRun) -> String 
         ResultRow {
             title: &result.title,
             checked: result.checked,
-            passed: result.passed(),
+            limit: result.limit,
+            verdict: result.verdict(),
             reason: violation.map(|violation| violation.reason.as_str()),
             operations: operations
                 .iter()
@@ -90,15 +93,16 @@ pub fn html(workload: &Workload, command: String, test_run: &TestRun) -> String 
         }
     });
     let data = Data {
-        system: workload.system,
-        about: workload.about,
-        passed: test_run.passed(),
+        system,
+        about,
+        verdict: test_run.verdict(),
+        inconclusive_reasons: test_run.inconclusive_reasons(),
         command,
         began_ms: command::watch::now().saturating_sub(test_run.ended_us / 1_000),
         ended_us: test_run.ended_us,
         results: results.collect(),
         outages: test_run.outages(),
-        faults: &test_run.faults,
+        faults: test_run.faults().collect(),
         nodes: &test_run.nodes,
         events: &test_run.events,
         counts,
@@ -108,7 +112,8 @@ pub fn html(workload: &Workload, command: String, test_run: &TestRun) -> String 
     // The data must not end the script element that contains it.
     let data = serde_json::to_string(&data).expect("the data is JSON").replace('<', "\\u003c");
     let page = PAGE.replace("{style}", STYLE).replace("{script}", SCRIPT);
-    page.replace("{system}", workload.system).replace("{data}", &data)
+    let title = system.replace('&', "&amp;").replace('<', "&lt;").replace('{', "&#123;");
+    page.replace("{system}", &title).replace("{data}", &data)
 }
 
 fn kind(outcome: &Outcome) -> usize {
@@ -126,29 +131,8 @@ fn reason(operation: &Operation) -> Value {
     }
 }
 
-/// Writes the history with one JSON object per line, one for each operation.
-pub fn json_lines(history: &History) -> String {
-    let mut lines = String::new();
-    for operation in &history.operations {
-        let operation = serde_json::to_string(operation).expect("an operation is JSON");
-        writeln!(lines, "{operation}").expect("a string accepts every line");
-    }
-    lines
-}
-
 /// Whether a file that begins with this text was written by [`html`].
 pub fn is_report(beginning: &str) -> bool {
     let (head, _) = PAGE.split_once("<title>").expect("the page has a title");
     beginning.starts_with(head)
-}
-
-/// Whether a file that begins with this text was written by [`json_lines`].
-pub fn is_history(beginning: &str) -> bool {
-    let is_operation = |operation: Value| {
-        ["client", "operation", "began_us"].map(|key| operation.get(key).is_some())
-    };
-    let first = beginning.lines().next();
-    first.is_none_or(|line| {
-        serde_json::from_str(line).is_ok_and(|operation| is_operation(operation) == [true; 3])
-    })
 }

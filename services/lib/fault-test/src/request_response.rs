@@ -36,7 +36,7 @@ pub fn simulate_service(
             Operation { client, name, input, began_us, ended_us, outcome }
         }));
     }
-    Run { history: History { operations }, ..Run::default() }
+    Run { history: History { operations, faults: Vec::new() }, ..Run::default() }
 }
 
 /// Runs [`simulate_service`] with a service that handles each input on its own.

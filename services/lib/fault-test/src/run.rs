@@ -1,59 +1,52 @@
-//! Runs a fault test: the clients work, the nemesis injects and heals faults, the system recovers,
-//! and the checkers examine the history.
+//! Runs a fault test: the clients work, the nemesis injects and heals faults, the system recovers
+//! after each one, and the checkers examine the history.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::client::inject::Injection;
-use chassis::platform::Signal;
-use command::{Failure, Frontend, Node, Panel};
-use serde::Serialize;
-use tokio::time::{Instant, sleep, timeout};
+use command::{Failure, Panel};
+use tokio::time::{sleep, timeout};
 
+use crate::Workload;
 use crate::check_result::{CheckResult, Violation};
-use crate::faults::{Fault, FaultKind, Schedule};
-use crate::history::{History, Recorder};
+use crate::faults::{Fault, FaultKind, Timing};
+use crate::history::Recorder;
 use crate::load::Load;
-use crate::observer::{NodeEvent, NodeTimeline, Observer};
-use crate::{Work, Workload};
+use crate::nemesis::{Cluster, Nemesis};
+use crate::observer::Observer;
+use crate::schedule::Schedule;
+use crate::test_run::TestRun;
 
-/// The longest wait for a killed process to restart, and for a healed system to recover.
+/// The longest wait for a healed system to recover.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the clients continue after the recovery, so that they notice lost data.
+const RECOVERY_LIMIT: &str = "Within 60 s after the fault is healed";
+/// The longest wait for the checks that need a stable system.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the clients continue after the last recovery, so that they notice lost data.
 const FINAL_LOAD_TIME: Duration = Duration::from_secs(1);
+/// How often a run without a duration tries a kind of fault that has had no effect.
+const ATTEMPTS_LIMIT: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
-/// The time between two attempts to heal a node.
-const HEAL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The processes under test.
-pub trait Cluster: Send + Sync {
-    /// The frontend through which clients reach the nodes.
-    fn frontend(&self) -> Arc<dyn Frontend>;
-
-    /// Sends a signal to the process of a service. Returns false if it runs elsewhere, such as in a
-    /// container. The nemesis then requests the fault from the process itself.
-    fn signal(&self, service: &str, signal: Signal) -> bool;
-
-    /// Stops a service, deletes its data, and starts it again.
-    fn wipe(&self, service: &str) -> Work;
-}
 
 /// The options of a fault test.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Determines the operations and faults, but not process scheduling.
     pub seed: u64,
-    /// How long faults are injected.
-    pub length: Duration,
+    /// How long faults are injected. Without it, until each kind has taken effect.
+    pub length: Option<Duration>,
     /// The number of clients.
     pub clients: u64,
     /// The time between two operations of a client.
     pub period: Duration,
     /// The faults to inject.
     pub kinds: Vec<FaultKind>,
+    /// The mean duration of a short fault, and of the pause before a fault.
+    pub short_fault: Duration,
+    /// The times that depend on the settings of the nodes.
+    pub timing: Timing,
 }
 
 /// The progress of a running fault test.
@@ -61,43 +54,15 @@ pub struct Options {
 pub enum Progress {
     /// The number of operations so far.
     Operations(usize),
-    /// A fault begins on these services.
-    Fault(FaultKind, Vec<String>),
+    /// A fault begins or, if it has a problem, has had no effect.
+    Fault(Fault),
     /// All faults are healed.
     Healed,
-    /// A fault cannot be injected.
-    Problem(String),
+    /// The test waits until this guarantee can be checked.
+    Waiting(String),
 }
 
-/// The result of a fault test.
-#[derive(Clone, Debug)]
-pub struct TestRun {
-    /// The operations of the clients.
-    pub history: History,
-    /// The results of the checks on the history and on the observed nodes.
-    pub results: Vec<CheckResult>,
-    /// The faults in their order.
-    pub faults: Vec<Fault>,
-    /// The nodes over time.
-    pub nodes: Vec<NodeTimeline>,
-    /// The events of the nodes.
-    pub events: Vec<NodeEvent>,
-    /// When the test ended, in microseconds since the start.
-    pub ended_us: u64,
-}
-
-/// The longest time without a successful operation of any client, after one kind of fault.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Outage {
-    /// The kind of the fault.
-    pub kind: FaultKind,
-    /// How often it was injected.
-    pub count: usize,
-    /// The longest time between two successful operations, in microseconds.
-    pub longest_us: u64,
-}
-
-/// Runs a fault test until its time is over, or until `interrupted` completes. In both cases, all
+/// Runs a fault test until its faults are over, or until `interrupted` completes. In both cases, all
 /// faults are healed and the history so far is checked.
 ///
 /// # Errors
@@ -112,41 +77,50 @@ pub async fn run(
     interrupted: impl Future<Output = ()>,
 ) -> Result<TestRun, Failure> {
     let frontend = cluster.frontend();
-    let Options { seed, length, clients, period, ref kinds } = *options;
+    let Options { seed, clients, period, short_fault, timing, .. } = *options;
     let mut load = Load::start(workload, frontend.clone(), seed, clients, period);
     let recorder = load.recorder.clone();
     let observer = Observer::start(&recorder, &frontend, panel, workload.nemesis.is_target);
-    let mut nemesis = Nemesis {
+    let nemesis = Nemesis {
+        config: &workload.nemesis,
         cluster,
-        nodes: frontend.nodes(workload.nemesis.role),
-        frontend,
         recorder: recorder.clone(),
         observer: &observer,
-        on_progress: &on_progress,
+        schedule: Schedule::new(seed, short_fault, timing.long_fault),
+        on_fault: &|fault| on_progress(Progress::Fault(fault.clone())),
         faults: Vec::new(),
+        active: Vec::new(),
     };
-    let failure = tokio::select! {
-        () = interrupted => None,
-        () = sleep(length) => None,
-        () = nemesis.run(workload, Schedule::new(seed, kinds, length)) => None,
-        () = report_progress(&recorder, &on_progress) => None,
-        failure = load.failure() => Some(failure),
+    let mut test = Test { options, nemesis, recoveries: 0, stuck: None };
+    let mut interrupted = std::pin::pin!(interrupted);
+    let end = tokio::select! {
+        () = &mut interrupted => Ok(true),
+        () = test.inject_faults() => Ok(false),
+        () = report_progress(&recorder, &on_progress) => Ok(false),
+        failure = load.failure() => Err(failure),
     };
-    nemesis.heal().await;
-    if let Some(failure) = failure {
-        return Err(failure);
-    }
+    test.nemesis.heal().await;
+    let is_interrupted = end?;
     on_progress(Progress::Healed);
-    let recovery = check_recovery(&load, clients).await;
+    if test.stuck.is_none() && test.recover().await && !is_interrupted {
+        tokio::select! {
+            () = interrupted => (),
+            () = settle(&observer, &on_progress) => (),
+        }
+    }
     sleep(FINAL_LOAD_TIME).await;
-    let faults = std::mem::take(&mut nemesis.faults);
-    let history = load.end(workload).await?;
+    let (recovery, faults) = test.finish();
+    recorder.set_faults(faults);
+    let (history, problem) = load.end_anyway(workload).await;
     let ended_us = recorder.elapsed_us();
     let (observed, nodes, events) = observer.finish();
     let mut results = (workload.check)(&history);
-    results.push(recovery);
     results.extend(observed);
-    Ok(TestRun { history, results, faults, nodes, events, ended_us })
+    results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
+    results.push(recovery);
+    let mut problems = kinds_without_effect(&options.kinds, &history.faults);
+    problems.extend(problem.map(|failure| format!("the final operations failed: {failure}")));
+    Ok(TestRun { history, results, problems, nodes, events, ended_us })
 }
 
 /// Reports the number of operations until the history is full.
@@ -157,144 +131,128 @@ async fn report_progress(recorder: &Recorder, on_progress: &impl Fn(Progress)) {
     }
 }
 
-/// Waits until as many new operations have succeeded as there are clients.
-async fn check_recovery(load: &Load, clients: u64) -> CheckResult {
-    let clients = usize::try_from(clients).unwrap_or(usize::MAX);
-    let has_recovered = timeout(RECOVERY_TIMEOUT, load.progress(clients)).await.is_ok();
-    let violation = (!has_recovered).then(|| Violation {
-        reason: format!(
-            "{} s after the last fault, operations still do not succeed",
-            RECOVERY_TIMEOUT.as_secs()
-        ),
-        operations: Vec::new(),
-    });
-    let title = "The system recovers after the faults are healed";
-    CheckResult::new("test/recovery", title, clients, violation)
+/// Waits until each guarantee on the views of the nodes has been checked.
+async fn settle(observer: &Observer, on_progress: &impl Fn(Progress)) {
+    let waiting = async {
+        while let Some(title) = observer.unchecked_guarantee() {
+            on_progress(Progress::Waiting(title.clone()));
+            while observer.unchecked_guarantee().as_ref() == Some(&title) {
+                sleep(STATUS_INTERVAL).await;
+            }
+        }
+    };
+    // The result of a guarantee that takes longer is inconclusive.
+    let _ = timeout(SETTLE_TIMEOUT, waiting).await;
 }
 
-/// Injects and heals faults.
-struct Nemesis<'a, T> {
-    cluster: Arc<dyn Cluster>,
-    nodes: Vec<Node>,
-    frontend: Arc<dyn Frontend>,
-    recorder: Arc<Recorder>,
-    observer: &'a Observer,
-    on_progress: &'a T,
-    faults: Vec<Fault>,
+fn has_taken_effect(kind: FaultKind, faults: &[Fault]) -> bool {
+    faults.iter().any(|fault| fault.kind == kind && fault.problem.is_none())
 }
 
-impl<T: Fn(Progress)> Nemesis<'_, T> {
-    /// Injects one fault after another, forever.
-    async fn run(&mut self, workload: &Workload, mut schedule: Schedule) {
-        let config = &workload.nemesis;
-        while let Some((kind, duration, pause)) = schedule.next() {
-            sleep(pause + config.recovery_time).await;
-            let targets = self.observer.targets();
-            let is_target = |index: &usize| targets.contains(&self.nodes[*index].service);
-            let targets: Vec<_> = (0..self.nodes.len()).filter(is_target).collect();
-            let max = (config.max_faulty)(self.nodes.len());
-            let chosen = schedule.choose(self.nodes.len(), max, &targets);
-            let services = chosen.iter().map(|index| self.nodes[*index].service.clone());
-            let services: Vec<_> = services.collect();
-            (self.on_progress)(Progress::Fault(kind, services.clone()));
-            let began_us = self.recorder.elapsed_us();
-            self.observer.set_faulty(&services.iter().cloned().collect());
-            let fault = Fault { kind, nodes: services, began_us, ended_us: u64::MAX };
-            // Recorded first, so that an interrupted fault is healed too.
-            self.faults.push(fault);
-            for index in chosen {
-                self.inject(kind, index, duration, &mut schedule).await;
-            }
-            if !kind.kills_process() {
-                sleep(duration).await;
-            }
-            self.heal().await;
-        }
-        // There are no faults to inject.
-        pending().await
-    }
-
-    async fn inject(
-        &self,
-        kind: FaultKind,
-        index: usize,
-        duration: Duration,
-        schedule: &mut Schedule,
-    ) {
-        let Node { service, address, .. } = &self.nodes[index];
-        let injection = kind.injection(duration, &mut schedule.random);
-        let is_signalled = (kind == FaultKind::Kill && self.cluster.signal(service, Signal::Kill))
-            || (kind == FaultKind::Freeze && self.cluster.signal(service, Signal::Stop));
-        let result = if is_signalled {
-            Ok(())
-        } else if kind == FaultKind::Wipe {
-            self.cluster.wipe(service).await.map_err(|error| error.to_string())
-        } else {
-            injection.inject(self.frontend.connector(), address).await
-        };
-        if let Err(reason) = result {
-            (self.on_progress)(Progress::Problem(format!("{} {service}: {reason}", kind.name())));
+/// Describes the chosen kinds of faults that have not taken effect.
+fn kinds_without_effect(kinds: &[FaultKind], faults: &[Fault]) -> Vec<String> {
+    let (mut problems, mut untried) = (Vec::new(), Vec::new());
+    for kind in kinds.iter().filter(|kind| !has_taken_effect(**kind, faults)) {
+        match faults.iter().rfind(|fault| fault.kind == *kind).and_then(|it| it.problem.as_ref()) {
+            Some(problem) => problems.push(format!("{} had no effect: {problem}", kind.name())),
+            None => untried.push(kind.name()),
         }
     }
+    if !untried.is_empty() {
+        let untried = untried.join(", ");
+        problems.push(format!("the test ended before these faults: {untried}; let it run longer"));
+    }
+    problems
+}
 
-    /// Heals the last fault, and waits until its nodes are reachable again.
-    async fn heal(&mut self) {
-        let Some(fault) = self.faults.last_mut().filter(|fault| fault.ended_us == u64::MAX) else {
+/// The faults of a test, and the recoveries between them.
+struct Test<'a> {
+    options: &'a Options,
+    nemesis: Nemesis<'a>,
+    recoveries: usize,
+    /// Why the system has not recovered, which ends the test.
+    stuck: Option<String>,
+}
+
+impl Test<'_> {
+    /// Injects faults for the length of the test, or until the system does not recover.
+    async fn inject_faults(&mut self) {
+        if !self.recover().await {
             return;
-        };
-        let faulty: BTreeSet<_> = fault.nodes.iter().cloned().collect();
-        let deadline = Instant::now() + RECOVERY_TIMEOUT;
-        for node in self.nodes.iter().filter(|node| faulty.contains(&node.service)) {
-            if fault.kind == FaultKind::Freeze {
-                self.cluster.signal(&node.service, Signal::Continue);
+        }
+        let kinds = &self.options.kinds;
+        let Some(length) = self.options.length else {
+            let mut left = kinds.clone();
+            for _ in 0..ATTEMPTS_LIMIT {
+                if !self.run_round(&left).await {
+                    return;
+                }
+                left.retain(|kind| !has_taken_effect(*kind, &self.nemesis.faults));
             }
-            let heal = Injection::Heal;
-            while fault.kind.is_network_fault()
-                && heal.inject(self.frontend.connector(), &node.address).await.is_err()
-                && Instant::now() < deadline
-            {
-                sleep(HEAL_INTERVAL).await;
+            // Without faults, the clients still need time to do something.
+            return sleep(self.options.short_fault * if kinds.is_empty() { 5 } else { 0 }).await;
+        };
+        let rounds = async {
+            if kinds.is_empty() {
+                pending().await
+            }
+            while self.run_round(kinds).await {}
+        };
+        let _ = timeout(length, rounds).await;
+    }
+
+    /// Returns whether the system has recovered from each fault.
+    async fn run_round(&mut self, kinds: &[FaultKind]) -> bool {
+        for episode in self.nemesis.schedule.round(kinds) {
+            sleep(episode.pause).await;
+            self.nemesis.run(episode).await;
+            sleep(self.options.timing.recovery_time).await;
+            if !self.recover().await {
+                return false;
             }
         }
-        fault.ended_us = self.recorder.elapsed_us();
-        if fault.kind.kills_process() {
-            // The observer needs a moment to notice that a process has died.
-            sleep(HEAL_INTERVAL).await;
-            while !self.observer.running().is_superset(&faulty) && Instant::now() < deadline {
+        true
+    }
+
+    /// Waits until all processes run, their views show that they have recovered, and as many new
+    /// operations have succeeded as there are clients. Returns false if that takes too long.
+    async fn recover(&mut self) -> bool {
+        let Nemesis { config, observer, recorder, faults, .. } = &mut self.nemesis;
+        let since_us = recorder.elapsed_us();
+        let obstacle = || match observer.views() {
+            Err(service) => Some(format!("{service} is still down")),
+            Ok(views) if !(config.is_recovered)(&views) => {
+                Some("the views of the nodes still show its effect".to_owned())
+            }
+            Ok(_) if (recorder.count(since_us).1 as u64) < self.options.clients => {
+                Some("operations still do not succeed".to_owned())
+            }
+            Ok(_) => None,
+        };
+        let recovery = async {
+            while obstacle().is_some() {
                 sleep(POLL_INTERVAL).await;
             }
-            fault.ended_us = self.recorder.elapsed_us();
+        };
+        if timeout(RECOVERY_TIMEOUT, recovery).await.is_err()
+            && let Some(obstacle) = obstacle()
+        {
+            let cause = faults.last().map(|it| format!("{} ({})", it.kind.name(), it.description));
+            let (seconds, cause) =
+                (RECOVERY_TIMEOUT.as_secs(), cause.unwrap_or("the start".into()));
+            self.stuck = Some(format!("{seconds} s after {cause}, {obstacle}"));
+            return false;
         }
-        self.observer.set_faulty(&BTreeSet::new());
-    }
-}
-
-impl TestRun {
-    /// Whether no check has failed.
-    pub fn passed(&self) -> bool {
-        self.results.iter().all(|result| result.violation.is_none())
+        let now_us = recorder.elapsed_us();
+        faults.iter_mut().for_each(|fault| fault.recovered_us = fault.recovered_us.min(now_us));
+        self.recoveries += 1;
+        true
     }
 
-    /// The longest outage after each kind of fault.
-    pub fn outages(&self) -> Vec<Outage> {
-        let succeeded =
-            self.history.operations.iter().filter(|operation| operation.response().is_some());
-        let mut responses: Vec<_> = succeeded.map(|operation| operation.ended_us).collect();
-        responses.sort_unstable();
-        let mut outages = BTreeMap::new();
-        for (index, fault) in self.faults.iter().enumerate() {
-            // After the last fault, the clients continue until they are stopped.
-            let end = responses.last().copied().unwrap_or(self.ended_us).max(fault.began_us);
-            let next = self.faults.get(index + 1).map_or(end, |next| next.began_us);
-            let from = responses.partition_point(|at| *at < fault.began_us);
-            let to = responses.partition_point(|at| *at < next);
-            let times = [fault.began_us].into_iter().chain(responses[from..to].iter().copied());
-            let times: Vec<_> = times.chain([next]).collect();
-            let longest_us = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
-            let outage = outages.entry(fault.kind).or_insert((0, 0));
-            *outage = (outage.0 + 1, longest_us.max(outage.1));
-        }
-        let outage = |(kind, (count, longest_us))| Outage { kind, count, longest_us };
-        outages.into_iter().map(outage).collect()
+    fn finish(self) -> (CheckResult, Vec<Fault>) {
+        let violation = self.stuck.map(|reason| Violation { reason, operations: Vec::new() });
+        let title = "The system recovers from every fault";
+        let result = CheckResult::new("test/recovery", title, self.recoveries, violation);
+        (CheckResult { limit: RECOVERY_LIMIT, ..result }, self.nemesis.faults)
     }
 }

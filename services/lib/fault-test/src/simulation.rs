@@ -16,13 +16,9 @@ use rand::rngs::StdRng;
 use serde_json::Value;
 use simulator::{FaultProfile, FaultRate, Simulator, Step};
 
+use crate::faults::{Fault, FaultKind};
 use crate::history::{History, Operation, Outcome, microseconds};
 
-/// When the faults are healed, and when the clients stop.
-const FAULTS_END: Duration = Duration::from_secs(3);
-const END: Duration = Duration::from_secs(5);
-/// Clients give up after this time.
-const TIMEOUT: Duration = Duration::from_millis(600);
 /// How often the clients check for timeouts and due requests.
 const TICK: Duration = Duration::from_millis(5);
 const CLIENTS: u64 = 4;
@@ -38,8 +34,22 @@ pub trait Model: Default + 'static {
     /// The mean time between two crashes. Nodes without a disk need time to copy their data again.
     const CRASH_INTERVAL: Duration = Duration::from_millis(200);
 
+    /// How long faults are injected.
+    const FAULT_TIME: Duration = Duration::from_secs(3);
+
+    /// How long the clients continue after that. The first half is for the recovery.
+    const HEALED_TIME: Duration = Duration::from_secs(2);
+
+    /// How long a client waits for a response.
+    const TIMEOUT: Duration = Duration::from_millis(600);
+
     /// How long the nodes have between the last operation and [`Self::read`].
     const SETTLE_TIME: Duration = Duration::ZERO;
+
+    /// Returns the faults of the simulator, given the default ones.
+    fn fault_profile(default: FaultProfile) -> FaultProfile {
+        default
+    }
 
     /// Creates the next incarnation of a node from its durable records and a seed.
     fn node(
@@ -108,6 +118,9 @@ pub struct Mutation<P: Protocol> {
     pub input: fn(&P, Input<P>) -> Option<Input<P>>,
     /// Changes the effects of a step, or their order.
     pub effects: ChangeEffects<P>,
+    /// Describes a step in which the bug strikes, such as `n2 votes for n1, whose log is behind`,
+    /// given the node, its state after the step and the changed effects.
+    pub cause: fn(NodeId, &P, &[Effect<P>]) -> Option<String>,
 }
 
 impl<P: Protocol> Default for Mutation<P> {
@@ -116,6 +129,7 @@ impl<P: Protocol> Default for Mutation<P> {
             records: |records| records,
             input: |_, input| Some(input),
             effects: |_, effects| effects,
+            cause: |_, _, _| None,
         }
     }
 }
@@ -135,6 +149,8 @@ pub struct Run {
     pub history: History,
     /// The events of the nodes in plain words, with their times.
     pub events: Vec<(Duration, String)>,
+    /// The steps in which the bug struck. A counterexample shows the last ones before its violation.
+    pub causes: Vec<(Duration, String)>,
     /// The violation that [`Model::check`] or an assertion of the protocol found.
     pub violation: Option<String>,
 }
@@ -143,6 +159,7 @@ pub struct Run {
 #[derive(Debug, Default)]
 struct EventLog {
     lines: Vec<String>,
+    causes: Vec<String>,
     violation: Option<String>,
 }
 
@@ -197,7 +214,9 @@ impl<M: Model> Protocol for Mutated<M> {
             self.log().violation.get_or_insert(violation);
             return;
         }
-        for effect in (self.mutation.effects)(&self.protocol, inner.drain().collect()) {
+        let effects = (self.mutation.effects)(&self.protocol, inner.drain().collect());
+        self.log().causes.extend((self.mutation.cause)(self.me, &self.protocol, &effects));
+        for effect in effects {
             match effect {
                 Effect::Arm(timer, after) => out.arm(timer, after),
                 Effect::Disarm(timer) => out.disarm(timer),
@@ -248,6 +267,8 @@ struct Simulation<M: Model> {
     /// The pending request of each client, and when it makes the next one.
     clients: Vec<(Option<Pending>, Duration)>,
     last_request_id: u64,
+    /// The indexes of the faults in the history that have not ended.
+    open_faults: Vec<usize>,
 }
 
 /// Runs a system with a mutation, clients and random faults. The same seed repeats the run.
@@ -272,11 +293,12 @@ pub fn simulate<M: Model>(seed: u64, mutation: Mutation<M::Protocol>) -> Run {
         run: Run::default(),
         clients: (0..CLIENTS).map(|_| (None, Duration::ZERO)).collect(),
         last_request_id: 0,
+        open_faults: Vec::new(),
     };
-    simulation.simulator.set_fault_profile(fault_profile(M::CRASH_INTERVAL));
-    simulation.run_until(FAULTS_END);
+    simulation.simulator.set_fault_profile(M::fault_profile(fault_profile(M::CRASH_INTERVAL)));
+    simulation.run_until(M::FAULT_TIME);
     simulation.simulator.heal();
-    simulation.run_until(END);
+    simulation.run_until(M::FAULT_TIME + M::HEALED_TIME);
     simulation.read();
     simulation.run
 }
@@ -295,6 +317,39 @@ fn fault_profile(crash_interval: Duration) -> FaultProfile {
         pauses: Some(rate(1_500, 200)),
         ..FaultProfile::mild()
     }
+}
+
+/// The kind of a fault, its nodes and its description.
+type CurrentFault = (FaultKind, Vec<NodeId>, String);
+
+/// Returns the nodes that are down or paused, and one fault for all blocked links.
+fn current_faults<P: Protocol>(simulator: &Simulator<P>, count: u64) -> Vec<CurrentFault> {
+    let nodes = || (1..=count).map(NodeId);
+    let mut faults = Vec::new();
+    let (mut ends, mut links) = (Vec::new(), Vec::new());
+    for node in nodes() {
+        if simulator.is_paused(node) {
+            faults.push((FaultKind::Freeze, vec![node], node.to_string()));
+        } else if !simulator.is_up(node) && !simulator.now().is_zero() {
+            faults.push((FaultKind::Kill, vec![node], node.to_string()));
+        }
+        for peer in nodes().filter(|peer| simulator.is_partitioned(node, *peer)) {
+            match simulator.is_partitioned(peer, node) {
+                true if peer < node => continue,
+                true => links.push(format!("between {node} and {peer}")),
+                false => links.push(format!("from {node} to {peer}")),
+            }
+            ends.extend([node, peer]);
+        }
+    }
+    if !links.is_empty() {
+        // The nodes with the most blocked links are on the smaller side.
+        let degree = |node: &NodeId| ends.iter().filter(|end| *end == node).count();
+        let max = nodes().map(|node| degree(&node)).max();
+        let smaller_side = nodes().filter(|node| Some(degree(node)) == max).collect();
+        faults.push((FaultKind::Partition, smaller_side, links.join(", ")));
+    }
+    faults
 }
 
 impl<M: Model> Simulation<M> {
@@ -330,7 +385,7 @@ impl<M: Model> Simulation<M> {
         let now = self.simulator.now();
         for client in 0..self.clients.len() {
             let (pending, due) = &mut self.clients[client];
-            if let Some(timed_out) = pending.take_if(|pending| pending.since + TIMEOUT <= now) {
+            if let Some(timed_out) = pending.take_if(|pending| pending.since + M::TIMEOUT <= now) {
                 self.end(timed_out.index, Outcome::Unknown("timed out".to_owned()));
             } else if pending.is_none() && *due <= now {
                 self.send_request(client);
@@ -351,7 +406,8 @@ impl<M: Model> Simulation<M> {
         let (name, input, request) = self.model.request(request_id, self.simulator.random());
         let began_us = microseconds(now);
         let outcome = Outcome::Unknown("no response before the end of the test".to_owned());
-        let (client_number, ended_us) = (client as u64, microseconds(END));
+        let (client_number, ended_us) =
+            (client as u64, microseconds(M::FAULT_TIME + M::HEALED_TIME));
         let operation =
             Operation { client: client_number, name, input, began_us, ended_us, outcome };
         let index = self.run.history.operations.len();
@@ -365,10 +421,44 @@ impl<M: Model> Simulation<M> {
         (operation.ended_us, operation.outcome) = (microseconds(self.simulator.now()), outcome);
     }
 
+    /// Records the faults that have begun or ended since the last step.
+    fn record_faults(&mut self) {
+        let now_us = microseconds(self.simulator.now());
+        let current = current_faults(&self.simulator, M::NODES);
+        let faults = &mut self.run.history.faults;
+        let is_same = |fault: &Fault, (kind, _, description): &CurrentFault| {
+            fault.kind == *kind && fault.description == *description
+        };
+        self.open_faults.retain(|index| {
+            faults[*index].ended_us = now_us;
+            current.iter().any(|other| is_same(&faults[*index], other))
+        });
+        let recovered_us = microseconds(M::FAULT_TIME + M::HEALED_TIME / 2);
+        for fault in current {
+            if !self.open_faults.iter().any(|index| is_same(&faults[*index], &fault)) {
+                let ((kind, nodes, description), began_us, ended_us) = (fault, now_us, now_us);
+                let nodes = nodes.iter().map(NodeId::to_string).collect();
+                self.open_faults.push(faults.len());
+                let problem = None;
+                faults.push(Fault {
+                    kind,
+                    nodes,
+                    description,
+                    began_us,
+                    ended_us,
+                    recovered_us,
+                    problem,
+                });
+            }
+        }
+    }
+
     fn handle(&mut self, step: Step<Mutated<M>>) {
         let (now, node) = (step.now, step.node);
         let log = std::mem::take(&mut *self.log.lock().expect("the lock is not poisoned"));
         self.run.events.extend(log.lines.into_iter().map(|line| (now, line)));
+        self.run.causes.extend(log.causes.into_iter().map(|line| (now, line)));
+        self.record_faults();
         let mut violation = log.violation;
         for notification in &step.notifications {
             self.run

@@ -27,7 +27,7 @@ impl Load {
     pub(crate) async fn end(self) {
         let history = self.0.end(&WORKLOAD).await.unwrap();
         for result in (WORKLOAD.check)(&history) {
-            assert_eq!(result.passed(), Some(true), "{result:?}");
+            assert_eq!(result.verdict(), fault_test::Verdict::Passed, "{result:?}");
         }
     }
 }

@@ -62,7 +62,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
     let history = load.end(&WORKLOAD).await.unwrap();
     assert_eq!(history.operations.iter().find(|operation| operation.response().is_none()), None);
     for result in (WORKLOAD.check)(&history) {
-        assert_eq!(result.passed(), Some(true), "{result:?}");
+        assert_eq!(result.verdict(), fault_test::Verdict::Passed, "{result:?}");
     }
     let (client, shell) = (cluster.client(), cluster.shell());
     let mut checks = JoinSet::new();

@@ -9,12 +9,14 @@ use anyhow::{Context as _, Result, bail};
 use command::{Colour, VIOLATED, paint};
 use fault_test::{Counterexample, InjectedBug, Workload};
 
+use super::output::Output;
 use crate::terminal::palette::Palette;
 
 pub(super) fn run(
     workload: &Workload,
     name: &str,
     seed: Option<u64>,
+    output: &Output,
     palette: Palette,
 ) -> Result<ExitCode> {
     let bug = workload.bugs.iter().find(|bug| bug.name == name);
@@ -27,7 +29,12 @@ pub(super) fn run(
             None => bail!("{name} violated no guarantee in any simulation"),
         }
     };
-    writeln!(io::stdout(), "{}", palette.apply(describe(workload, bug, &counterexample)))?;
+    let (system, seed) = (workload.system, counterexample.seed);
+    let command = format!("ensemble test {system} --bug {name} --seed {seed}");
+    let about = format!("A simulation with an injected bug: {}.", bug.about);
+    let report = output.write(system, &about, command, &counterexample.test_run)?;
+    let text = palette.apply(describe(workload, bug, &counterexample));
+    writeln!(io::stdout(), "{text}\nReport: {}", report.display())?;
     Ok(ExitCode::from(VIOLATED))
 }
 

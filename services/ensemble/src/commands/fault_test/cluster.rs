@@ -27,7 +27,7 @@ use crate::supervisor::Supervisor;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::preflight;
-use crate::supervisor::state::{Phase, State, StateDirectory};
+use crate::supervisor::state::{State, StateDirectory};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,11 +45,12 @@ pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
 pub(super) async fn with_topology<T>(
     system: &str,
     project: &Path,
+    settings: &[(&str, &str)],
     context: &Context,
     work: impl AsyncFnOnce(&Context, Volumes) -> Result<T>,
 ) -> Result<T> {
     let (_claim, ports) = claim_ports()?;
-    let context = prepare(project, context, ports)?;
+    let context = prepare(project, settings, context, ports)?;
     let (topology, directory) = (context.topology()?, context.directory()?);
     let selection = Selection { profiles: vec![system.to_owned()], ..Selection::default() };
     let mut plan = topology.plan(&selection, &context.environment)?;
@@ -91,12 +92,21 @@ pub(super) async fn with_topology<T>(
 }
 
 /// Writes the topology to an empty directory, and assigns `ports` to its services.
-fn prepare(project: &Path, context: &Context, ports: impl Iterator<Item = u16>) -> Result<Context> {
+fn prepare(
+    project: &Path,
+    settings: &[(&str, &str)],
+    context: &Context,
+    ports: impl Iterator<Item = u16>,
+) -> Result<Context> {
     let (file, palette) = (Some(project.join(COMPOSE)), context.palette);
     let mut environment = context.environment.clone();
     let compose = embedded::text(COMPOSE).unwrap_or_default();
     for (variable, port) in port_variables(compose).into_iter().zip(ports) {
         environment.set(variable, port.to_string());
+    }
+    for (name, value) in settings.iter().filter(|(name, _)| context.environment.get(name).is_none())
+    {
+        environment.set(name, (*value).to_owned());
     }
     environment.set("ENSEMBLE_FAULTS", "on".to_owned());
     // There is no console that receives traces.
@@ -164,10 +174,12 @@ impl Processes {
         role: &str,
     ) -> Result<()> {
         let connector = self.terminal.connector();
+        let is_requested =
+            |kind: &FaultKind| kind.is_network_fault() || *kind == FaultKind::PowerLoss;
         for Node { service, address, .. } in self.terminal.nodes(role) {
             // A process in a container receives no signals, so it has to inject the fault itself.
             let is_remote = !kinds.is_empty() && self.pid(&service).is_none();
-            let accepted = match is_remote || kinds.iter().any(|kind| kind.is_network_fault()) {
+            let accepted = match is_remote || kinds.iter().any(is_requested) {
                 true => Injection::Heal.inject(connector, &address).await,
                 false => match connector.connect(&address, CONNECT_TIMEOUT).await {
                     Ok(_) => Ok(()),
@@ -199,24 +211,39 @@ impl Cluster for Processes {
         self.pid(service).is_some_and(|pid| send_signal(pid, signal).is_ok())
     }
 
-    fn wipe(&self, service: &str) -> Work {
-        let (directory, volumes) = (self.directory.clone(), self.volumes.get(service).cloned());
-        let service = service.to_owned();
+    fn kill(&self, service: &str) -> Work {
+        let (directory, pid, service) =
+            (self.directory.clone(), self.pid(service), service.to_owned());
         Box::pin(async move {
-            let volumes = volumes.context("the data of a running topology is not deleted")?;
+            // The request keeps the supervisor from restarting the process, which is paused and so
+            // cannot shut down gracefully.
             control::send(&directory, &Request::Stop(vec![service.clone()])).await?;
+            send_signal(pid.context("the process has ended")?, Signal::Kill)?;
             let is_stopped = |state: &State| {
-                state.service(&service).is_some_and(|service| service.state == Phase::Stopped)
+                state.service(&service).is_some_and(|service| service.state.is_over())
             };
             while !is_stopped(&directory.running()?.context("the processes have ended")?) {
                 sleep(POLL_INTERVAL).await;
             }
-            for volume in volumes {
+            Ok(())
+        })
+    }
+
+    fn wipe(&self, service: &str) -> Work {
+        let volumes = self.volumes.get(service).cloned();
+        Box::pin(async move {
+            for volume in volumes.context("the data of a running topology is not deleted")? {
                 fs::remove_dir_all(&volume)?;
                 fs::create_dir_all(&volume)?;
             }
-            Ok(control::send(&directory, &Request::Start(vec![service.clone()])).await?)
+            Ok(())
         })
+    }
+
+    fn start(&self, service: &str) -> Work {
+        let (directory, request) =
+            (self.directory.clone(), Request::Start(vec![service.to_owned()]));
+        Box::pin(async move { Ok(control::send(&directory, &request).await?) })
     }
 }
 

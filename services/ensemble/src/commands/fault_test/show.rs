@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use command::{Cell as TableCell, Colour, Table, paint};
-use fault_test::{Options, Progress, TestRun, Workload};
+use fault_test::{Fault, Options, Progress, TestRun, Verdict};
 use tokio::time::Instant;
 
 use crate::terminal::time::short;
@@ -14,7 +14,7 @@ use crate::terminal::time::short;
 /// Shows the progress on standard error.
 pub(super) struct ProgressDisplay {
     started: Instant,
-    duration: Duration,
+    length: Option<Duration>,
     is_terminal: bool,
     /// Whether the last line shows the number of operations.
     has_status: Cell<bool>,
@@ -22,10 +22,14 @@ pub(super) struct ProgressDisplay {
 
 impl ProgressDisplay {
     pub(super) fn new(options: &Options) -> Self {
-        let (seed, duration) = (options.seed, options.length);
-        eprintln!("ensemble: {} clients run for {}; seed {seed}", options.clients, short(duration));
+        let Options { seed, length, clients, .. } = *options;
+        let until = match length {
+            Some(length) => format!("for {}", short(length)),
+            None => "until every guarantee is checked".to_owned(),
+        };
+        eprintln!("ensemble: {clients} clients run {until}; seed {seed}");
         let is_terminal = io::stderr().is_terminal();
-        Self { started: Instant::now(), duration, is_terminal, has_status: Cell::new(false) }
+        Self { started: Instant::now(), length, is_terminal, has_status: Cell::new(false) }
     }
 
     pub(super) fn show(&self, progress: Progress) {
@@ -33,19 +37,21 @@ impl ProgressDisplay {
         let text = match progress {
             Progress::Operations(operations) => {
                 if self.is_terminal {
-                    let (now, total) = (now.as_secs(), self.duration.as_secs());
-                    eprint!("\r\x1b[K{now} of {total} s, {operations} operations");
+                    let total = self.length.map(|length| format!(" of {}", length.as_secs()));
+                    let (now, total) = (now.as_secs(), total.unwrap_or_default());
+                    eprint!("\r\x1b[K{now}{total} s, {operations} operations");
                     self.has_status.set(true);
                 }
                 return;
             }
-            Progress::Fault(kind, services) => {
-                format!("{:<17} {}", kind.name(), services.join(", "))
+            Progress::Fault(Fault { kind, problem: Some(problem), .. }) => {
+                format!("{:<17} had no effect: {problem}", kind.name())
             }
+            Progress::Fault(fault) => format!("{:<17} {}", fault.kind.name(), fault.description),
             Progress::Healed => {
                 "all faults are healed; waiting for the system to recover".to_owned()
             }
-            Progress::Problem(problem) => format!("cannot inject a fault: {problem}"),
+            Progress::Waiting(title) => format!("waiting until this can be checked: {title}"),
         };
         self.clear();
         eprintln!("{:7.1} s  {text}", now.as_secs_f64());
@@ -60,30 +66,39 @@ impl ProgressDisplay {
 }
 
 /// The overall result, the result of each check, and the longest outage after each kind of fault.
-pub(super) fn summary(workload: &Workload, seed: u64, test_run: &TestRun, report: &Path) -> String {
-    let (system, operations, faults) =
-        (workload.system, test_run.history.operations.len(), test_run.faults.len());
-    let time = short(Duration::from_micros(test_run.ended_us));
-    let verdict = match test_run.passed() {
-        true => paint(Colour::Green, format!("{system} passed")),
-        false => paint(Colour::Red, format!("{system} failed")),
-    };
+pub(super) fn summary(
+    tested: &str,
+    seed: Option<u64>,
+    test_run: &TestRun,
+    report: &Path,
+) -> String {
+    let verdict = test_run.verdict();
+    let verb = if verdict == Verdict::Inconclusive { "is " } else { "" };
+    let mut text = paint(colour(verdict), format!("{tested} {verb}{verdict}"));
+    text = format!("{text}: {} operations", test_run.history.operations.len());
+    if let Some(seed) = seed {
+        let faults = match test_run.faults().count() {
+            0 => "without faults".to_owned(),
+            1 => "with one fault".to_owned(),
+            faults => format!("with {faults} faults"),
+        };
+        let time = short(Duration::from_micros(test_run.ended_us));
+        text = format!("{text} in {time} {faults}, seed {seed}");
+    }
     let mut guarantees = Table::new(["RESULT", "CHECKED", "GUARANTEE"]);
     for result in &test_run.results {
-        let verdict = match result.passed() {
-            Some(true) => TableCell::painted("passed", Colour::Green),
-            Some(false) => TableCell::painted("failed", Colour::Red),
-            None => TableCell::painted("inconclusive", Colour::BrightBlack),
-        };
+        let verdict = TableCell::painted(result.verdict().to_string(), colour(result.verdict()));
         guarantees.row([verdict, result.checked.into(), (&result.title).into()]);
+        if !result.limit.is_empty() {
+            let limit =
+                TableCell::painted(format!("  Limit: {}", result.limit), Colour::BrightBlack);
+            guarantees.row(["".into(), "".into(), limit]);
+        }
     }
-    let faults = match faults {
-        0 => "without faults".to_owned(),
-        1 => "with one fault".to_owned(),
-        faults => format!("with {faults} faults"),
-    };
-    let headline = format!("{verdict}: {operations} operations in {time} {faults}, seed {seed}");
-    let mut text = format!("{headline}\n\n{guarantees}");
+    text = format!("{text}\n\n{guarantees}");
+    for reason in test_run.inconclusive_reasons() {
+        text = format!("{text}\n\n{} {reason}", paint(Colour::Yellow, "Inconclusive:"));
+    }
     for result in &test_run.results {
         let Some(violation) = &result.violation else { continue };
         let reason = violation.reason.trim_end();
@@ -95,7 +110,7 @@ pub(super) fn summary(workload: &Workload, seed: u64, test_run: &TestRun, report
             text = format!("{text}\n{at:8.3} s  {operation}");
         }
     }
-    if !test_run.faults.is_empty() {
+    if test_run.faults().next().is_some() {
         let mut outages = Table::new(["FAULT", "COUNT", "LONGEST OUTAGE"]);
         for outage in test_run.outages() {
             let longest = short(Duration::from_micros(outage.longest_us));
@@ -104,4 +119,12 @@ pub(super) fn summary(workload: &Workload, seed: u64, test_run: &TestRun, report
         text = format!("{text}\n\n{outages}");
     }
     format!("{text}\n\nReport: {}", report.display())
+}
+
+fn colour(verdict: Verdict) -> Colour {
+    match verdict {
+        Verdict::Passed => Colour::Green,
+        Verdict::Failed => Colour::Red,
+        Verdict::Inconclusive => Colour::Yellow,
+    }
 }

@@ -5,13 +5,15 @@ use std::time::Duration;
 use proto::ensemble::faults::v1 as pb;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 use serde::{Deserialize, Serialize};
-use tonic::Code;
+use tonic::{Code, Status};
 
-use crate::client::channel::Connector;
+use crate::client::channel::{Channel, Connector};
 use crate::client::request;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+type Client = FaultServiceClient<Channel>;
 
 /// A fault to inject into a process, or the removal of all its faults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,6 +26,9 @@ pub enum Injection {
     },
     /// Kills the process without a graceful shutdown.
     Crash,
+    /// Kills the process, and undoes the writes that it has not synced.
+    #[serde(rename = "power-loss")]
+    PowerLoss,
     /// Blocks messages between the process and its peers.
     Partition {
         /// The names of the peers, or none for all.
@@ -68,6 +73,7 @@ impl Injection {
         match self {
             Self::Suspend { .. } => "suspend",
             Self::Crash => "crash",
+            Self::PowerLoss => "power-loss",
             Self::Partition { .. } => "partition",
             Self::Delay { .. } => "delay",
             Self::Drop { .. } => "drop",
@@ -77,18 +83,20 @@ impl Injection {
 
     /// Injects the fault into the process at this address, which needs `ENSEMBLE_FAULTS=on`.
     pub async fn inject(&self, connector: &Connector, address: &str) -> Result<(), String> {
-        let channel = connector.connect(address, CONNECT_TIMEOUT).await;
-        let mut client = FaultServiceClient::new(channel.map_err(|error| format!("{error:#}"))?);
+        let mut client = connect(connector, address).await?;
         let result = match self {
             Self::Suspend { for_ms } => {
                 let message = pb::SuspendRequest { period_ms: *for_ms };
                 client.suspend(request(message, TIMEOUT)).await.map(drop)
             }
-            Self::Crash => match client.crash(request(pb::CrashRequest {}, TIMEOUT)).await {
-                // A process that crashes does not respond.
-                Err(status) if status.code() != Code::Unimplemented => Ok(()),
-                response => response.map(drop),
-            },
+            Self::Crash | Self::PowerLoss => {
+                let message = pb::CrashRequest { lose_unsynced_writes: *self == Self::PowerLoss };
+                match client.crash(request(message, TIMEOUT)).await {
+                    // A process that crashes does not respond.
+                    Err(status) if status.code() != Code::Unimplemented => Ok(()),
+                    response => response.map(drop),
+                }
+            }
             Self::Partition { peers, direction } => {
                 let direction = match direction {
                     Direction::Both => pb::partition_request::Direction::Unspecified,
@@ -109,9 +117,32 @@ impl Injection {
             }
             Self::Heal => client.heal(request(pb::HealRequest {}, TIMEOUT)).await.map(drop),
         };
-        result.map_err(|status| match status.code() == Code::Unimplemented {
-            true => "fault injection is off".to_owned(),
-            false => status.message().to_owned(),
-        })
+        result.map_err(reason)
+    }
+}
+
+/// Removes all faults of a process. Returns how many messages they have blocked, dropped or delayed.
+pub async fn heal(connector: &Connector, address: &str) -> Result<u64, String> {
+    let mut client = connect(connector, address).await?;
+    let response = client.heal(request(pb::HealRequest {}, TIMEOUT)).await;
+    Ok(response.map_err(reason)?.into_inner().affected_messages)
+}
+
+/// Returns the name of a process in [`Injection::Partition`], or `None` if it has no named peers.
+pub async fn peer_name(connector: &Connector, address: &str) -> Result<Option<String>, String> {
+    let mut client = connect(connector, address).await?;
+    let response = client.describe(request(pb::DescribeRequest {}, TIMEOUT)).await;
+    Ok(response.map_err(reason)?.into_inner().peer_name)
+}
+
+async fn connect(connector: &Connector, address: &str) -> Result<Client, String> {
+    let channel = connector.connect(address, CONNECT_TIMEOUT).await;
+    Ok(FaultServiceClient::new(channel.map_err(|error| format!("{error:#}"))?))
+}
+
+fn reason(status: Status) -> String {
+    match status.code() == Code::Unimplemented {
+        true => "fault injection is off".to_owned(),
+        false => status.message().to_owned(),
     }
 }

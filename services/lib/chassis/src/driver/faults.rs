@@ -1,8 +1,10 @@
 //! The faults that are injected into a running process. `server/fault_service.rs` sets them, and
-//! the event loop applies them to incoming and outgoing messages.
+//! the event loop applies them to incoming and outgoing messages. A role without a protocol applies
+//! them itself, with [`NetworkFaults`].
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -13,11 +15,30 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::warn;
 
+/// How long TCP waits before it sends a lost segment again: the minimum of Linux.
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
+
 /// The injected faults of one process. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct InjectedFaults {
     state: Arc<Mutex<State>>,
     changed: Arc<Notify>,
+    /// Whether a role without a protocol applies the faults.
+    is_applied: Arc<AtomicBool>,
+}
+
+/// The faults of a role without a protocol, which passes each of its messages through this. The
+/// default never has a fault.
+#[derive(Clone, Debug, Default)]
+pub struct NetworkFaults(InjectedFaults);
+
+/// The direction of a message, as this process sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flow {
+    /// The process receives it.
+    Incoming,
+    /// The process sends it.
+    Outgoing,
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +49,36 @@ struct State {
     delay: Option<RangeInclusive<Duration>>,
     drop_probability: f64,
     random: Option<StdRng>,
+    affected_messages: u64,
+}
+
+impl State {
+    /// Draws the loss and the delay of a message.
+    fn draw_delivery(&mut self, is_blocked: bool) -> Delivery {
+        let delivery = match (&mut self.random, &self.delay) {
+            _ if is_blocked => Delivery::Drop,
+            (None, _) => Delivery::Deliver,
+            (Some(random), delay) => match (random.random_bool(self.drop_probability), delay) {
+                (true, _) => Delivery::Drop,
+                (false, Some(range)) => Delivery::Delay(random.random_range(range.clone())),
+                (false, None) => Delivery::Deliver,
+            },
+        };
+        self.affected_messages += u64::from(delivery != Delivery::Deliver);
+        delivery
+    }
+
+    fn suspended_until(&self) -> Option<Instant> {
+        self.suspended_until.filter(|&until| until > Instant::now())
+    }
+
+    /// Whether all messages in this direction are blocked.
+    fn is_isolated(&self, flow: Flow) -> bool {
+        match flow {
+            Flow::Incoming => self.blocked_in.0.contains(&None),
+            Flow::Outgoing => self.blocked_out.0.contains(&None),
+        }
+    }
 }
 
 /// The peers whose messages are blocked. `None` stands for all of them.
@@ -47,11 +98,14 @@ impl Blocked {
     }
 }
 
-/// What happens to an incoming message.
+/// What happens to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Delivery {
+pub enum Delivery {
+    /// It arrives now.
     Deliver,
+    /// It arrives after this time, so that later messages may overtake it.
     Delay(Duration),
+    /// It is lost.
     Drop,
 }
 
@@ -87,10 +141,22 @@ impl InjectedFaults {
         self.seeded_state().drop_probability = probability;
     }
 
-    /// Removes all faults.
-    pub(crate) fn heal(&self) {
-        *self.state() = State::default();
+    /// Removes all faults, and returns how many messages they have affected.
+    pub(crate) fn heal(&self) -> u64 {
+        let healed = std::mem::take(&mut *self.state());
         self.changed.notify_waiters();
+        healed.affected_messages
+    }
+
+    /// Returns the faults for a role without a protocol. Such a role accepts faults only if it has
+    /// called this before it starts to serve.
+    pub fn network(&self) -> NetworkFaults {
+        self.is_applied.store(true, Ordering::Relaxed);
+        NetworkFaults(self.clone())
+    }
+
+    pub(crate) fn is_applied(&self) -> bool {
+        self.is_applied.load(Ordering::Relaxed)
     }
 
     /// Returns the state, with its random number generator initialised.
@@ -102,33 +168,68 @@ impl InjectedFaults {
     }
 
     pub(crate) fn delivery(&self, from: NodeId) -> Delivery {
-        let state = &mut *self.state();
-        if state.blocked_in.contains(from) {
-            return Delivery::Drop;
-        }
-        let Some(random) = &mut state.random else { return Delivery::Deliver };
-        if state.drop_probability > 0.0 && random.random_bool(state.drop_probability) {
-            return Delivery::Drop;
-        }
-        match &state.delay {
-            Some(range) => Delivery::Delay(random.random_range(range.clone())),
-            None => Delivery::Deliver,
-        }
+        let mut state = self.state();
+        let is_blocked = state.blocked_in.contains(from);
+        state.draw_delivery(is_blocked)
     }
 
     pub(crate) fn allows_sending_to(&self, to: NodeId) -> bool {
-        !self.state().blocked_out.contains(to)
+        let mut state = self.state();
+        let is_blocked = state.blocked_out.contains(to);
+        state.affected_messages += u64::from(is_blocked);
+        !is_blocked
     }
 
     pub(crate) async fn wait_until_resumed(&self) {
         loop {
             let changed = self.changed.notified();
-            let until = self.state().suspended_until.filter(|&until| until > Instant::now());
-            let Some(until) = until else { return };
+            let Some(until) = self.state().suspended_until() else { return };
             tokio::select! {
                 () = tokio::time::sleep_until(until) => (),
                 () = changed => (),
             }
         }
+    }
+}
+
+impl NetworkFaults {
+    /// Returns what happens to a datagram. Loss and delay apply in both directions.
+    pub fn datagram(&self, flow: Flow) -> Delivery {
+        let mut state = self.0.state();
+        let is_blocked = state.is_isolated(flow) || state.suspended_until().is_some();
+        state.draw_delivery(is_blocked)
+    }
+
+    /// Waits until a message of a reliable connection has crossed the network. As with TCP, a
+    /// partition holds the message back until it heals, and a loss costs a retransmission.
+    pub async fn transmit(&self, flow: Flow) {
+        loop {
+            match self.datagram(flow) {
+                Delivery::Deliver => return,
+                Delivery::Delay(delay) => return tokio::time::sleep(delay).await,
+                Delivery::Drop => tokio::time::sleep(RETRANSMISSION_TIMEOUT).await,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn partition_holds_back_messages_of_one_direction_until_it_heals() {
+        let faults = InjectedFaults::default();
+        let network = faults.network();
+        faults.block_incoming(&[]);
+        assert_eq!(network.datagram(Flow::Outgoing), Delivery::Deliver);
+        assert_eq!(network.datagram(Flow::Incoming), Delivery::Drop);
+        assert_eq!(faults.heal(), 1);
+        faults.block_incoming(&[]);
+        let mut message = std::pin::pin!(network.transmit(Flow::Incoming));
+        assert!(tokio::time::timeout(Duration::from_secs(60), &mut message).await.is_err());
+        faults.heal();
+        message.await;
+        assert_eq!(faults.heal(), 0);
     }
 }

@@ -16,11 +16,13 @@ use crate::client::channel::Connector;
 use crate::client::health;
 use crate::platform::shim;
 use crate::process::role::listen_address;
-use crate::process::settings::{self, CommonSettings, Environment, Settings};
+use crate::process::settings::{CommonSettings, Environment, Settings};
 use crate::server::clear_text::reject_clear_text;
 use crate::telemetry::log_stream::Logs;
 use crate::telemetry::{Telemetry, log_output};
-use crate::{Chassis, Events, InjectedFaults, Role, Shutdown, Tls, Traffic, platform};
+use crate::{
+    Chassis, Events, InjectedFaults, Role, Shutdown, Switch, Tls, Traffic, disk, platform,
+};
 
 /// The `main` of a role's binary.
 pub fn run(role: &'static Role) -> ExitCode {
@@ -124,7 +126,7 @@ fn start_telemetry(
 ) -> anyhow::Result<(Arc<Telemetry>, Connector)> {
     let mut tls = common.tls_dir.as_deref().map(Path::new).map(Tls::read).transpose()?;
     if let Some(tls) = &mut tls {
-        tls.optional = common.tls_optional == settings::Switch::On;
+        tls.optional = common.tls_optional == Switch::On;
     }
     let connector = Connector::new(tls);
     reject_clear_text(common.bound(address), connector.is_secure())?;
@@ -140,7 +142,10 @@ async fn start_role(
     telemetry: anyhow::Result<(Arc<Telemetry>, Connector)>,
 ) -> anyhow::Result<()> {
     let (telemetry, connector) = telemetry?;
-    let shutdown = Shutdown::listen(common.exit_with_parent == settings::Switch::On)?;
+    let shutdown = Shutdown::listen(common.exit_with_parent == Switch::On)?;
+    if common.faults == Switch::On {
+        disk::record_unsynced_writes();
+    }
     let chassis = Chassis {
         role: role.name,
         address,

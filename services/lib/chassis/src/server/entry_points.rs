@@ -20,7 +20,7 @@ use tracing::{info, warn};
 use crate::client::health::READINESS;
 use crate::server::clear_text::reject_clear_text;
 use crate::server::connection::Port;
-use crate::server::fault_service::FaultInjector;
+use crate::server::fault_service::{FaultInjector, PeerNames};
 use crate::server::health::{self, report_readiness};
 use crate::server::listener::{listen, watch_address};
 use crate::server::middleware::Calls;
@@ -55,14 +55,8 @@ impl Chassis {
                 json
             })
         });
-        let mut services = self.with_observer(node, services, request_view.clone());
-        if self.common.faults == Switch::On {
-            if !self.common.bound(self.address).ip().is_loopback() {
-                warn!("anyone who can reach this port can inject faults");
-            }
-            let injector = FaultInjector { faults: self.faults.clone(), names: Arc::new(peers) };
-            services = services.with(FaultServiceServer::new(injector));
-        }
+        let services = self.with_observer(node, services, request_view.clone());
+        let services = self.with_faults(services, Some((node.to_owned(), Arc::new(peers))));
         self.serve_refreshed(services, Some(request_view), driver).await
     }
 
@@ -80,7 +74,10 @@ impl Chassis {
             let view = view();
             Box::pin(async move { view })
         });
-        let services = self.with_observer(node, services, request_view);
+        let mut services = self.with_observer(node, services, request_view);
+        if self.faults.is_applied() {
+            services = self.with_faults(services, None);
+        }
         self.serve_refreshed(services, None, std::future::pending()).await
     }
 
@@ -106,6 +103,16 @@ impl Chassis {
             }
         };
         tokio::try_join!(self.serve_view(node, services, view), work).map(|_| ())
+    }
+
+    fn with_faults(&self, services: Services, names: Option<(String, PeerNames)>) -> Services {
+        if self.common.faults != Switch::On {
+            return services;
+        }
+        if !self.common.bound(self.address).ip().is_loopback() {
+            warn!("anyone who can reach this port can inject faults");
+        }
+        services.with(FaultServiceServer::new(FaultInjector { faults: self.faults.clone(), names }))
     }
 
     fn with_observer(&self, node: &str, services: Services, request_view: ViewRequest) -> Services {

@@ -8,27 +8,36 @@ use std::time::Duration;
 use proto::ensemble::faults::v1::fault_service_server::FaultService;
 use proto::ensemble::faults::v1::partition_request::Direction;
 use proto::ensemble::faults::v1::{
-    CrashRequest, CrashResponse, DelayRequest, DelayResponse, DropRequest, DropResponse,
-    HealRequest, HealResponse, PartitionRequest, PartitionResponse, SuspendRequest,
-    SuspendResponse,
+    CrashRequest, CrashResponse, DelayRequest, DelayResponse, DescribeRequest, DescribeResponse,
+    DropRequest, DropResponse, HealRequest, HealResponse, PartitionRequest, PartitionResponse,
+    SuspendRequest, SuspendResponse,
 };
 use protocol::NodeId;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-use crate::InjectedFaults;
 use crate::server::status::invalid;
+use crate::{InjectedFaults, disk};
 
 /// Returns the id of the peer with this name.
 pub(crate) type PeerNames = Arc<dyn Fn(&str) -> Option<NodeId> + Send + Sync>;
 
 pub(crate) struct FaultInjector {
     pub(crate) faults: InjectedFaults,
-    pub(crate) names: PeerNames,
+    /// The name of this process and the ids of its peers, if it runs a protocol.
+    pub(crate) names: Option<(String, PeerNames)>,
 }
 
 #[tonic::async_trait]
 impl FaultService for FaultInjector {
+    async fn describe(
+        &self,
+        _: Request<DescribeRequest>,
+    ) -> Result<Response<DescribeResponse>, Status> {
+        let peer_name = self.names.as_ref().map(|(name, _)| name.clone());
+        Ok(Response::new(DescribeResponse { peer_name }))
+    }
+
     async fn suspend(
         &self,
         request: Request<SuspendRequest>,
@@ -48,7 +57,8 @@ impl FaultService for FaultInjector {
         let request = request.into_inner();
         let direction = request.direction();
         let find_peer = |name: &String| {
-            (self.names)(name).ok_or_else(|| invalid("peers", format!("there is no peer {name}")))
+            let id = self.names.as_ref().and_then(|(_, find)| find(name));
+            id.ok_or_else(|| invalid("peers", format!("there is no peer {name}")))
         };
         let peers = request.peers.iter().map(find_peer).collect::<Result<Vec<_>, _>>()?;
         warn!(peers = ?request.peers, ?direction, "fault: partition");
@@ -87,11 +97,17 @@ impl FaultService for FaultInjector {
 
     async fn heal(&self, _: Request<HealRequest>) -> Result<Response<HealResponse>, Status> {
         warn!("fault: healed");
-        self.faults.heal();
-        Ok(Response::new(HealResponse {}))
+        Ok(Response::new(HealResponse { affected_messages: self.faults.heal() }))
     }
 
-    async fn crash(&self, _: Request<CrashRequest>) -> Result<Response<CrashResponse>, Status> {
+    async fn crash(
+        &self,
+        request: Request<CrashRequest>,
+    ) -> Result<Response<CrashResponse>, Status> {
+        if request.get_ref().lose_unsynced_writes {
+            warn!("fault: power loss");
+            disk::lose_power();
+        }
         warn!("fault: crash");
         process::exit(137);
     }

@@ -1,0 +1,100 @@
+//! The directory in which a fault test writes its report, its history and its results.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf, absolute};
+
+use anyhow::{Context as _, Result, ensure};
+use fault_test::TestRun;
+use serde_json::json;
+
+use crate::commands::Context;
+use crate::supervisor::state::StateDirectory;
+
+const REPORT: &str = "report.html";
+const HISTORY: &str = "history.jsonl";
+const RESULTS: &str = "results.json";
+
+/// The output directory of a test.
+pub(super) struct Output {
+    directory: PathBuf,
+    /// The directory of the test within a state directory.
+    own: PathBuf,
+}
+
+impl Output {
+    /// Creates the directory that the user has chosen, or else that of the test `name`.
+    ///
+    /// # Errors
+    ///
+    /// The test would replace a file that is not from an earlier run.
+    pub(super) fn new(name: &str, chosen: Option<&Path>, context: &Context) -> Result<Self> {
+        let chosen = chosen.map(absolute).transpose()?;
+        // The processes run in a state directory, because nothing outside of one may be deleted.
+        let state = chosen
+            .as_deref()
+            .map_or_else(|| context.directory(), |it| Ok(StateDirectory::within(it)))?;
+        let own = state.path().join("test").join(name);
+        let directory = chosen.unwrap_or_else(|| own.clone());
+        if directory != own {
+            check_replaceable(&directory.join(REPORT), fault_test::is_report)?;
+            check_replaceable(&directory.join(HISTORY), fault_test::is_history)?;
+            check_replaceable(&directory.join(RESULTS), |text| {
+                text.starts_with("{\n  \"tested\":")
+            })?;
+        }
+        state.create()?;
+        fs::create_dir_all(&directory)
+            .with_context(|| format!("cannot make {}", directory.display()))?;
+        Ok(Self { directory, own })
+    }
+
+    /// The directory for the processes under test.
+    pub(super) fn cluster(&self) -> PathBuf {
+        self.own.join("cluster")
+    }
+
+    /// Writes the files, and returns the path of the report.
+    pub(super) fn write(
+        &self,
+        tested: &str,
+        about: &str,
+        command: String,
+        test_run: &TestRun,
+    ) -> Result<PathBuf> {
+        let results = json!({
+            "tested": tested,
+            "command": command,
+            "verdict": test_run.verdict(),
+            "inconclusive_reasons": test_run.inconclusive_reasons(),
+            "guarantees": test_run.results,
+            "faults": test_run.history.faults,
+        });
+        let files = [
+            (REPORT, fault_test::html(tested, about, command, test_run)),
+            (HISTORY, fault_test::json_lines(&test_run.history)),
+            (RESULTS, format!("{results:#}\n")),
+        ];
+        for (name, text) in files {
+            let path = self.directory.join(name);
+            fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        Ok(self.directory.join(REPORT))
+    }
+}
+
+/// Fails if the file exists, unless its beginning shows that an earlier run wrote it.
+fn check_replaceable(path: &Path, is_from_a_run: fn(&str) -> bool) -> Result<()> {
+    let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(()) };
+    let mut beginning = Vec::new();
+    if metadata.is_file() {
+        let read = File::open(path).and_then(|file| file.take(1 << 20).read_to_end(&mut beginning));
+        read.with_context(|| format!("cannot read {}", path.display()))?;
+    }
+    ensure!(
+        metadata.is_file() && is_from_a_run(&String::from_utf8_lossy(&beginning)),
+        "{} exists, and is not from an earlier run; move it, or choose another --output",
+        path.display()
+    );
+    Ok(())
+}

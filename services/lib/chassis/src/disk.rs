@@ -1,0 +1,231 @@
+//! Durable files, and the loss of their unsynced writes as an injected fault.
+//!
+//! A killed process loses nothing that it has written, because the page cache of the kernel survives
+//! it. Only a power loss shows whether a store syncs before it acknowledges. So with fault injection
+//! on, this module records how to undo each write and each rename until it is synced, and the fault
+//! `power-loss` undoes them all before the process exits. LazyFS (Ramos et al., "When Amnesia
+//! Strikes", VLDB 2024) does the same below the process, but needs FUSE.
+//!
+//! The removal of a file is not undone, and a write is lost as a whole.
+
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::{fs, process};
+
+use tracing::warn;
+
+use crate::platform::{self, FileExt as _, open_directory};
+
+static IS_RECORDING: AtomicBool = AtomicBool::new(false);
+/// A change holds this lock, so that none happens after a power loss.
+static UNDO_LOG: Mutex<UndoLog> = Mutex::new(UndoLog { next: 0, entries: Vec::new() });
+
+/// The changes that are not synced, with their sequence numbers, from the oldest to the newest.
+#[derive(Debug)]
+struct UndoLog {
+    next: u64,
+    entries: Vec<(u64, Undo)>,
+}
+
+#[derive(Debug)]
+enum Undo {
+    /// Restores the bytes at `offset`, and the length of the file.
+    Write { file: Arc<fs::File>, offset: u64, bytes: Vec<u8>, length: u64 },
+    /// Restores the file at `path`, or removes it if there was none.
+    Rename { path: PathBuf, content: Option<Vec<u8>> },
+}
+
+/// A file whose writes are durable only after [`File::sync_data`] or [`File::sync_all`].
+#[derive(Debug)]
+pub struct File {
+    file: Arc<fs::File>,
+    /// Where [`Write::write`] continues.
+    position: u64,
+}
+
+impl File {
+    /// Wraps a file that is open for reading and writing.
+    pub fn new(file: fs::File) -> Self {
+        Self { file: Arc::new(file), position: 0 }
+    }
+
+    /// Writes all bytes at an offset.
+    pub fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let mut log = undo_log();
+        if let Some(log) = &mut log {
+            let length = self.file.metadata()?.len();
+            let mut old = vec![0; length.saturating_sub(offset).min(bytes.len() as u64) as usize];
+            self.file.read_exact_at(&mut old, offset)?;
+            log.push(Undo::Write { file: self.file.clone(), offset, bytes: old, length });
+        }
+        self.file.write_all_at(bytes, offset)
+    }
+
+    /// Blocks until the content is on disk (`fdatasync`).
+    pub fn sync_data(&self) -> io::Result<()> {
+        sync(|| self.file.sync_data(), |undo| undo.is_write_to(&self.file))
+    }
+
+    /// Blocks until the content and the metadata are on disk (`fsync`).
+    pub fn sync_all(&self) -> io::Result<()> {
+        sync(|| self.file.sync_all(), |undo| undo.is_write_to(&self.file))
+    }
+}
+
+impl Write for File {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all_at(bytes, self.position)?;
+        self.position += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A directory, whose renames are durable only after [`Directory::sync`].
+#[derive(Debug)]
+pub struct Directory {
+    path: PathBuf,
+    file: fs::File,
+}
+
+impl Directory {
+    /// Opens a directory that exists.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        Ok(Self { path: path.to_owned(), file: open_directory(path)? })
+    }
+
+    /// Renames a file in this directory, and replaces any file with the new name.
+    pub fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+        let path = self.path.join(to);
+        let mut log = undo_log();
+        if let Some(log) = &mut log {
+            let content = match fs::read(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => None,
+                content => Some(content?),
+            };
+            log.push(Undo::Rename { path: path.clone(), content });
+        }
+        platform::replace_file(&self.path.join(from), &path)
+    }
+
+    /// Blocks until the list of files is on disk.
+    pub fn sync(&self) -> io::Result<()> {
+        sync(|| self.file.sync_all(), |undo| undo.is_rename_in(&self.path))
+    }
+}
+
+/// Replaces a file atomically: a crash leaves the old or the new content. Blocks until the new
+/// content is on disk.
+pub fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut options = fs::OpenOptions::new();
+    let mut file =
+        File::new(options.read(true).write(true).create(true).truncate(true).open(&new)?);
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    let directory = Directory::open(path.parent().unwrap_or(path))?;
+    directory.rename(new.file_name().unwrap_or_default(), path.file_name().unwrap_or_default())?;
+    directory.sync()
+}
+
+/// Starts to record the changes of this process, so that [`lose_power`] can undo them.
+pub(crate) fn record_unsynced_writes() {
+    IS_RECORDING.store(true, Ordering::Relaxed);
+}
+
+/// Undoes all changes that are not synced, and exits.
+pub(crate) fn lose_power() -> ! {
+    let mut log = undo_log();
+    if let Some(log) = &mut log
+        && let Err(error) = log.undo_all()
+    {
+        warn!(%error, "cannot undo an unsynced write");
+    }
+    process::exit(137)
+}
+
+fn undo_log() -> Option<MutexGuard<'static, UndoLog>> {
+    IS_RECORDING.load(Ordering::Relaxed).then(|| UNDO_LOG.lock().expect("not poisoned"))
+}
+
+/// Syncs, and forgets the matching changes that were made before the sync began.
+fn sync(
+    sync: impl FnOnce() -> io::Result<()>,
+    is_synced: impl Fn(&Undo) -> bool,
+) -> io::Result<()> {
+    let end = undo_log().map_or(0, |log| log.next);
+    sync()?;
+    if let Some(mut log) = undo_log() {
+        log.entries.retain(|(number, undo)| end <= *number || !is_synced(undo));
+    }
+    Ok(())
+}
+
+impl UndoLog {
+    fn push(&mut self, undo: Undo) {
+        self.entries.push((self.next, undo));
+        self.next += 1;
+    }
+
+    fn undo_all(&mut self) -> io::Result<()> {
+        self.entries.drain(..).rev().try_for_each(|(_, undo)| match undo {
+            Undo::Write { file, offset, bytes, length } => {
+                file.write_all_at(&bytes, offset)?;
+                file.set_len(length)
+            }
+            Undo::Rename { path, content } => {
+                // The old content gets a new file, because earlier writes to this one are undone
+                // next.
+                fs::remove_file(&path)?;
+                content.map_or(Ok(()), |content| fs::write(path, content))
+            }
+        })
+    }
+}
+
+impl Undo {
+    fn is_write_to(&self, other: &Arc<fs::File>) -> bool {
+        matches!(self, Self::Write { file, .. } if Arc::ptr_eq(file, other))
+    }
+
+    fn is_rename_in(&self, directory: &Path) -> bool {
+        matches!(self, Self::Rename { path, .. } if path.parent() == Some(directory))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn power_loss_keeps_only_what_was_synced() {
+        record_unsynced_writes();
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        let create = |name, text: &str| {
+            let mut file = File::new(fs::File::create_new(path(name)).unwrap());
+            file.write_all(text.as_bytes()).unwrap();
+            file
+        };
+        let log = create("log", "synced");
+        log.sync_data().unwrap();
+        log.write_all_at(b"overwritten and longer", 2).unwrap();
+        create("never-synced", "text");
+        write_durably(&path("vote"), "old").unwrap();
+        let directory = Directory::open(root.path()).unwrap();
+        for name in ["vote", "added"] {
+            create("next", "new").sync_all().unwrap();
+            directory.rename("next", name).unwrap();
+        }
+        undo_log().unwrap().undo_all().unwrap();
+        let read = |name| fs::read_to_string(path(name)).ok();
+        let files = ["log", "never-synced", "vote", "added"].map(read);
+        let expected = [Some("synced"), Some(""), Some("old"), None];
+        assert_eq!(files.each_ref().map(Option::as_deref), expected);
+    }
+}

@@ -1,0 +1,324 @@
+//! The nemesis: injects faults, confirms that they took effect, and heals them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chassis::client::inject::{self, Direction, Injection};
+use chassis::platform::Signal;
+use command::{Frontend, Node};
+use rand::Rng as _;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::faults::{Fault, FaultKind, NemesisConfig};
+use crate::history::Recorder;
+use crate::observer::Observer;
+use crate::schedule::{Episode, Schedule};
+use crate::{Work, network};
+
+/// How long the nemesis tries to heal a node, and waits to see that a process has died.
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const DELAY: Injection = Injection::Delay { min_ms: 0, max_ms: 200 };
+const LOSS: Injection = Injection::Drop { probability: 0.3 };
+
+/// The processes under test.
+pub trait Cluster: Send + Sync {
+    /// The frontend through which clients reach the nodes.
+    fn frontend(&self) -> Arc<dyn Frontend>;
+
+    /// Sends a signal to the process of a service. Returns false if it runs elsewhere, such as in a
+    /// container. The nemesis then requests the fault from the process itself.
+    fn signal(&self, service: &str, signal: Signal) -> bool;
+
+    /// Kills a process that [`Self::signal`] has paused. It stays down until [`Self::start`].
+    fn kill(&self, service: &str) -> Work;
+
+    /// Deletes the data of a service that is down.
+    fn wipe(&self, service: &str) -> Work;
+
+    /// Starts a service that is down.
+    fn start(&self, service: &str) -> Work;
+}
+
+/// Injects and heals faults.
+pub(crate) struct Nemesis<'a> {
+    pub(crate) config: &'a NemesisConfig,
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) recorder: Arc<Recorder>,
+    pub(crate) observer: &'a Observer,
+    pub(crate) schedule: Schedule,
+    /// Receives each fault when it begins, and again if it turns out to have no effect.
+    pub(crate) on_fault: &'a dyn Fn(&Fault),
+    pub(crate) faults: Vec<Fault>,
+    /// The faults that are not healed yet, from the oldest to the newest.
+    pub(crate) active: Vec<ActiveFault>,
+}
+
+pub(crate) struct ActiveFault {
+    /// The index in [`Nemesis::faults`].
+    index: usize,
+    nodes: Vec<Node>,
+    /// The services that need [`Cluster::start`].
+    stopped: Vec<String>,
+    /// How often the observer had lost each service before the fault.
+    disconnects: BTreeMap<String, u64>,
+    /// Whether all steps of the injection have ended.
+    is_injected: bool,
+}
+
+/// The nodes of a fault: those that it hits, and for a partition those on the other side.
+struct Groups {
+    hit: Vec<Node>,
+    others: Vec<Node>,
+    direction: Direction,
+    description: String,
+}
+
+impl Nemesis<'_> {
+    /// Injects the faults of an episode, and heals them. If it is cancelled, call [`Self::heal`].
+    pub(crate) async fn run(&mut self, episode: Episode) {
+        let Episode { kind, duration, overlap, .. } = episode;
+        self.begin(kind, duration).await;
+        match overlap {
+            Some(second) => {
+                sleep(duration / 4).await;
+                self.begin(second, duration / 2).await;
+                sleep(duration / 2).await;
+                self.heal_newest().await;
+                sleep(duration / 4).await;
+            }
+            None => sleep(duration).await,
+        }
+        self.heal().await;
+    }
+
+    /// Heals all faults.
+    pub(crate) async fn heal(&mut self) {
+        while !self.active.is_empty() {
+            self.heal_newest().await;
+        }
+    }
+
+    fn nodes(&self) -> Vec<Node> {
+        self.cluster.frontend().nodes(self.config.role)
+    }
+
+    fn choose(&mut self, kind: FaultKind) -> Groups {
+        let targets = self.observer.targets();
+        let mut hit = self.schedule.order(&self.nodes(), |node| targets.contains(&node.service));
+        let count = hit.len();
+        let size = match kind {
+            FaultKind::KillAll | FaultKind::PowerLoss => count,
+            FaultKind::MajorityLoss => count / 2 + 1,
+            FaultKind::Kill | FaultKind::Wipe | FaultKind::Freeze => {
+                self.schedule.group_size((self.config.max_faulty)(count))
+            }
+            FaultKind::Partition | FaultKind::OneWayPartition => {
+                self.schedule.group_size(count / 2)
+            }
+            FaultKind::Bridge => (count - 1) / 2,
+            FaultKind::Delay | FaultKind::Loss => self.schedule.group_size(count),
+        };
+        let mut others = hit.split_off(size.min(count));
+        let bridge = others.pop_if(|_| kind == FaultKind::Bridge);
+        let direction = match (kind, self.schedule.random.random()) {
+            (FaultKind::OneWayPartition, true) => Direction::In,
+            (FaultKind::OneWayPartition, false) => Direction::Out,
+            _ => Direction::Both,
+        };
+        let (left, right) = (services(&hit).join(", "), services(&others).join(", "));
+        let description = match (bridge, direction) {
+            (Some(bridge), _) => format!("{left} | {right}, and {} reaches both", bridge.service),
+            (None, Direction::In) => format!("no messages to {left}"),
+            (None, Direction::Out) => format!("no messages from {left}"),
+            _ if kind == FaultKind::Partition && !others.is_empty() => format!("{left} | {right}"),
+            _ => left,
+        };
+        Groups { hit, others, direction, description }
+    }
+
+    async fn begin(&mut self, kind: FaultKind, duration: Duration) {
+        let groups = self.choose(kind);
+        let fault = Fault {
+            kind,
+            nodes: services(&groups.hit),
+            description: groups.description.clone(),
+            began_us: self.recorder.elapsed_us(),
+            ended_us: u64::MAX,
+            recovered_us: u64::MAX,
+            problem: None,
+        };
+        (self.on_fault)(&fault);
+        // Recorded first, so that an interrupted injection is healed too.
+        self.active.push(ActiveFault {
+            index: self.faults.len(),
+            nodes: groups.hit.clone(),
+            stopped: Vec::new(),
+            disconnects: self.observer.disconnects(),
+            is_injected: false,
+        });
+        self.faults.push(fault);
+        self.mark_faulty_nodes();
+        let result = self.inject(kind, &groups, duration).await;
+        self.newest().is_injected = true;
+        if let Err(problem) = result {
+            self.report(self.faults.len() - 1, problem);
+        }
+    }
+
+    fn newest(&mut self) -> &mut ActiveFault {
+        self.active.last_mut().expect("a fault is active")
+    }
+
+    async fn inject(
+        &mut self,
+        kind: FaultKind,
+        groups: &Groups,
+        duration: Duration,
+    ) -> Result<(), String> {
+        let Groups { hit, others, direction, .. } = groups;
+        match kind {
+            FaultKind::Kill | FaultKind::KillAll => self.kill(hit).await,
+            FaultKind::PowerLoss => self.request(hit, Injection::PowerLoss).await,
+            FaultKind::Wipe => {
+                self.kill(hit).await?;
+                for node in hit {
+                    self.cluster.wipe(&node.service).await.map_err(|error| error.to_string())?;
+                }
+                Ok(())
+            }
+            FaultKind::Freeze | FaultKind::MajorityLoss => {
+                let for_ms = u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
+                let (_, remote) = self.pause(hit);
+                self.request(&remote, Injection::Suspend { for_ms }).await
+            }
+            FaultKind::Partition | FaultKind::OneWayPartition | FaultKind::Bridge => {
+                let frontend = self.cluster.frontend();
+                network::partition(frontend.connector(), hit, others, *direction).await
+            }
+            FaultKind::Delay => self.request(hit, DELAY).await,
+            FaultKind::Loss => self.request(hit, LOSS).await,
+        }
+    }
+
+    /// Pauses the local processes. Returns them, and the processes that run elsewhere.
+    fn pause(&self, nodes: &[Node]) -> (Vec<Node>, Vec<Node>) {
+        nodes.iter().cloned().partition(|node| self.cluster.signal(&node.service, Signal::Stop))
+    }
+
+    /// Pauses all processes before it kills the first one, so that they fail at the same time.
+    async fn kill(&mut self, nodes: &[Node]) -> Result<(), String> {
+        let (local, remote) = self.pause(nodes);
+        self.newest().stopped = services(&local);
+        for node in local {
+            self.cluster.kill(&node.service).await.map_err(|error| error.to_string())?;
+        }
+        self.request(&remote, Injection::Crash).await
+    }
+
+    /// Requests a fault from all these processes at the same time.
+    async fn request(&self, nodes: &[Node], fault: Injection) -> Result<(), String> {
+        let mut requests = JoinSet::new();
+        for node in nodes.iter().cloned() {
+            let (frontend, fault) = (self.cluster.frontend(), fault.clone());
+            requests
+                .spawn(async move { network::inject(frontend.connector(), &node, &fault).await });
+        }
+        requests.join_all().await.into_iter().collect()
+    }
+
+    /// Heals the newest fault. It can be cancelled and called again.
+    async fn heal_newest(&mut self) {
+        let Some(active) = self.active.last() else { return };
+        let index = active.index;
+        let result = match self.faults[index].kind.is_network_fault() {
+            true => self.heal_network().await,
+            false => self.heal_processes(active).await,
+        };
+        match (active.is_injected, result) {
+            (false, _) => self.report(index, "the test ended during the injection".to_owned()),
+            (true, Err(problem)) => self.report(index, problem),
+            (true, Ok(())) => (),
+        }
+        self.faults[index].ended_us = self.recorder.elapsed_us();
+        self.active.pop();
+        self.mark_faulty_nodes();
+    }
+
+    /// Fails if the fault has affected no message.
+    async fn heal_network(&self) -> Result<(), String> {
+        let mut requests = JoinSet::new();
+        for node in self.nodes() {
+            let frontend = self.cluster.frontend();
+            let was_killed = self.was_killed_meanwhile(&node.service);
+            requests.spawn(async move {
+                let deadline = Instant::now() + NODE_TIMEOUT;
+                loop {
+                    match inject::heal(frontend.connector(), &node.address).await {
+                        Ok(affected_messages) => return affected_messages,
+                        // A new process has no faults, and may wait for the others to be healed.
+                        Err(_) if was_killed || deadline <= Instant::now() => return 0,
+                        Err(_) => sleep(RETRY_INTERVAL).await,
+                    }
+                }
+            });
+        }
+        match requests.join_all().await.into_iter().sum::<u64>() {
+            0 => Err("no message was affected".to_owned()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a fault after the newest active one has killed this service.
+    fn was_killed_meanwhile(&self, service: &String) -> bool {
+        let later = self.active.last().map_or(&[][..], |active| &self.faults[active.index..]);
+        later.iter().any(|fault| fault.kind.kills_process() && fault.nodes.contains(service))
+    }
+
+    /// Fails if a process that should have died has not.
+    async fn heal_processes(&self, active: &ActiveFault) -> Result<(), String> {
+        for node in &active.nodes {
+            self.cluster.signal(&node.service, Signal::Continue);
+        }
+        let mut result = Ok(());
+        for service in &active.stopped {
+            result = result.and(self.cluster.start(service).await.map_err(|it| it.to_string()));
+        }
+        let fault = &self.faults[active.index];
+        let must_have_died =
+            fault.kind.kills_process() && active.is_injected && fault.problem.is_none();
+        let deadline = Instant::now() + NODE_TIMEOUT;
+        for service in fault.nodes.iter().filter(|_| must_have_died) {
+            while self.observer.disconnects().get(service) == active.disconnects.get(service) {
+                if deadline <= Instant::now() {
+                    return Err(format!("{service} did not die"));
+                }
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+        result
+    }
+
+    /// Records that a fault had no effect.
+    fn report(&mut self, index: usize, problem: String) {
+        let fault = &mut self.faults[index];
+        if fault.problem.is_none() {
+            fault.problem = Some(problem);
+            (self.on_fault)(fault);
+        }
+    }
+
+    fn mark_faulty_nodes(&self) {
+        let nodes = self.active.iter().flat_map(|active| services(&active.nodes));
+        self.observer.set_faulty(&nodes.collect::<BTreeSet<_>>());
+    }
+}
+
+/// Returns the names of the services in alphabetical order.
+fn services(nodes: &[Node]) -> Vec<String> {
+    let mut services: Vec<_> = nodes.iter().map(|node| node.service.clone()).collect();
+    services.sort();
+    services
+}

@@ -1,0 +1,86 @@
+//! The result of a whole fault test.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::check_result::{CheckResult, Verdict};
+use crate::faults::{Fault, FaultKind};
+use crate::history::History;
+use crate::observer::{NodeEvent, NodeTimeline};
+
+/// The result of a fault test.
+#[derive(Clone, Debug, Default)]
+pub struct TestRun {
+    /// The operations of the clients, and the faults.
+    pub history: History,
+    /// The results of the checks on the history and on the observed nodes.
+    pub results: Vec<CheckResult>,
+    /// What the test could not do, such as a kind of fault that never took effect.
+    pub problems: Vec<String>,
+    /// The nodes over time.
+    pub nodes: Vec<NodeTimeline>,
+    /// The events of the nodes.
+    pub events: Vec<NodeEvent>,
+    /// When the test ended, in microseconds since the start.
+    pub ended_us: u64,
+}
+
+/// The longest time without a successful operation of any client, after one kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct Outage {
+    /// The kind of the fault.
+    pub kind: FaultKind,
+    /// How often it took effect.
+    pub count: usize,
+    /// The longest time between two successful operations, in microseconds.
+    pub longest_us: u64,
+}
+
+impl TestRun {
+    /// Failed if a guarantee is violated. Passed if every guarantee was checked, and every chosen
+    /// kind of fault took effect. Inconclusive otherwise.
+    pub fn verdict(&self) -> Verdict {
+        if self.results.iter().any(|result| result.verdict() == Verdict::Failed) {
+            Verdict::Failed
+        } else if self.inconclusive_reasons().is_empty() {
+            Verdict::Passed
+        } else {
+            Verdict::Inconclusive
+        }
+    }
+
+    /// Everything apart from violations that keeps the test from passing.
+    pub fn inconclusive_reasons(&self) -> Vec<String> {
+        let unchecked = self.results.iter().filter_map(|result| {
+            Some(format!("{}: {}", result.title, result.inconclusive_reason.as_ref()?))
+        });
+        unchecked.chain(self.problems.iter().cloned()).collect()
+    }
+
+    /// The faults that took effect, in their order.
+    pub fn faults(&self) -> impl Iterator<Item = &Fault> {
+        self.history.faults.iter().filter(|fault| fault.problem.is_none())
+    }
+
+    /// The longest outage after each kind of fault.
+    pub fn outages(&self) -> Vec<Outage> {
+        let succeeded =
+            self.history.operations.iter().filter(|operation| operation.response().is_some());
+        let mut responses: Vec<_> = succeeded.map(|operation| operation.ended_us).collect();
+        responses.sort_unstable();
+        let mut outages = BTreeMap::new();
+        for fault in self.faults() {
+            let end = fault.recovered_us.min(self.ended_us).max(fault.began_us);
+            let from = responses.partition_point(|at| *at < fault.began_us);
+            let to = responses.partition_point(|at| *at < end);
+            let times = [fault.began_us].into_iter().chain(responses[from..to].iter().copied());
+            let times: Vec<_> = times.chain([end]).collect();
+            let longest_us = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
+            let outage = outages.entry(fault.kind).or_insert((0, 0));
+            *outage = (outage.0 + 1, longest_us.max(outage.1));
+        }
+        let outage = |(kind, (count, longest_us))| Outage { kind, count, longest_us };
+        outages.into_iter().map(outage).collect()
+    }
+}
