@@ -204,7 +204,7 @@ def test_system_starts_and_passes_its_fault_test_on_windows(windows, system):
         windows.run("health")
     # Wine 8 may never free the UDP port of a process that is killed while it sends or receives.
     faults = ["--without-faults"] if system == "transfer" else []
-    windows.run("test", system, "--for", "5s", *faults)
+    windows.run("test", system, "--quick", *faults)
 
 
 def test_task_ends_with_all_its_child_processes_on_windows(windows):

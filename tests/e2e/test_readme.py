@@ -42,7 +42,7 @@ RUN = "cargo run --release"
 TEST = "cargo test --workspace"
 # Blocks with these tags are not run as they are written, so their output cannot be checked.
 ADAPTED_TAGS = ["install", "test", "two-machines", "two-machines-docker", "collector", "kubernetes"]
-REQUIRED_TAGS = ["", "first", "docker", "tls", "grpcurl", *ADAPTED_TAGS]
+REQUIRED_TAGS = ["", "first", "faults", "docker", "tls", "grpcurl", *ADAPTED_TAGS]
 # The blocks of a system's README start and stop the system themselves.
 SYSTEM_TAGS = [path.parent.name for path in SYSTEM_READMES]
 SYSTEM_DOCKER_TAGS = [f"{system}-docker" for system in SYSTEM_TAGS]
@@ -88,7 +88,7 @@ class Terminal:
         """Runs commands that must all succeed, and returns their output. In a terminal they print
         for people instead of scripts, and only the standard output is returned."""
         # A short fault test is enough, because `cargo test` runs one for every system.
-        commands = re.sub(r"(?m)^(ensemble test \w+)$", r"\1 --for 3s", commands)
+        commands = re.sub(r"(?m)^(ensemble test \w+)$", r"\1 --quick", commands)
         # After a crash, a busy machine needs more than the default timeout of five seconds.
         commands = re.sub(r"\b(ensemble (multicast|raft)) ", rf"\1 --timeout {TIMEOUT} ", commands)
         # The new leader has 300 ms to take over, which a busy machine may miss.
@@ -204,7 +204,7 @@ def test_commands_succeed_against_the_default_topology(new_terminal):
         process.wait(TIMEOUT)
 
 
-@pytest.mark.parametrize("tag", ["first", "tls", *filter(tagged, SYSTEM_TAGS)])
+@pytest.mark.parametrize("tag", ["first", "faults", "tls", *filter(tagged, SYSTEM_TAGS)])
 def test_example_succeeds_on_one_machine(new_terminal, tag):
     """A block may leave processes running for the next block with the same tag."""
     terminal = new_terminal()

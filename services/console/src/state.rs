@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::body::Bytes;
+use chassis::client::inject::Injection;
 use command::checks::{Checker, Observation};
 use command::is_of_system;
 use proto::ensemble::observe::v1::{LogLevel, LogLine};
@@ -47,6 +48,8 @@ pub(crate) enum Update {
     Health(Health),
     /// Whether the process has fault injection enabled.
     FaultsEnabled(bool),
+    /// The faults of the network in the process, whoever has injected them.
+    Faults(Vec<Injection>),
     View(String),
     /// An event as the node describes it.
     Event(String),
@@ -120,6 +123,11 @@ impl ClusterState {
                 (node.health, node.since) = (health, at);
             }
             Update::FaultsEnabled(on) if node.faults_on != on => node.faults_on = on,
+            Update::Faults(faults) => {
+                let suspended_until = node.faults.suspended_until;
+                node.faults = ActiveFaults { suspended_until, ..ActiveFaults::default() };
+                faults.iter().for_each(|fault| node.faults.apply(fault, at));
+            }
             Update::View(view) => match serde_json::from_str::<Value>(&view) {
                 Ok(view) if view.is_object() => {
                     let view = quote_large_integers(view);

@@ -3,6 +3,7 @@
 mod certs;
 mod completions;
 mod down;
+mod fault;
 mod fault_test;
 mod health;
 mod logs;
@@ -49,15 +50,18 @@ const EXAMPLES: &str = "Examples:
   ensemble logs --follow       follow the logs of all services
   ensemble up raft             start the replicated store as well
   ensemble kill raft-1         see how the other nodes continue
+  ensemble test raft           check its guarantees under faults
   ensemble down                stop everything";
 
 const TEST_EXAMPLES: &str = "Examples:
-  ensemble test raft                          with all faults for 30 seconds
+  ensemble test raft                          with all faults, until all is checked
+  ensemble test raft --quick                  the same with shorter timeouts and faults
   ensemble test raft --for 5m --faults kill   kill nodes for five minutes
   ensemble test raft --bug forget-vote        show what a bug in the algorithm breaks
   ensemble test raft --help                   all options, and all bugs to inject
+  ensemble test history --model register FILE check a history that another tool recorded
 
-Exit codes: 0 no check failed; 1 the test could not run; 2 wrong usage; 3 a check failed";
+Exit codes: 0 passed; 1 the test could not run; 2 wrong usage; 3 failed; 4 inconclusive";
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -83,12 +87,14 @@ enum Command {
   ensemble kill overlay-e
   ensemble kill raft-1 raft-2")]
     Kill(services::Arguments),
+    Fault(fault::Arguments),
     Health(health::Arguments),
     /// Run a fault test: inject faults into a system, and check its guarantees
     ///
     /// Starts the system on free ports and calls it with several clients while it injects faults.
-    /// Then all faults heal, and the system must recover. Checks its guarantees on the history of
-    /// all requests and responses, and writes a report with a timeline.
+    /// The system must recover from each one. Checks its guarantees on the history of all requests
+    /// and responses, and writes a report with a timeline. The test has passed if every guarantee
+    /// was checked, and every chosen kind of fault took effect.
     #[command(after_help = TEST_EXAMPLES)]
     Test(fault_test::Arguments),
     Certs(certs::Arguments),
@@ -174,6 +180,7 @@ impl Cli {
                 Some(Command::Start(arguments)) => services::start(&arguments, &context).await,
                 Some(Command::Restart(arguments)) => services::restart(&arguments, &context).await,
                 Some(Command::Kill(arguments)) => services::kill(&arguments, &context).await,
+                Some(Command::Fault(arguments)) => fault::run(&arguments, &context).await,
                 Some(Command::Health(arguments)) => health::run(&arguments, &context).await,
                 Some(Command::Certs(arguments)) => certs::run(&arguments, &context),
                 Some(Command::Test(arguments)) => fault_test::run(arguments, &context).await,

@@ -4,17 +4,13 @@
 mod bugs;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Operation, Outcome, Violation,
+    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, SequentialModel, Violation,
     Workload,
 };
 use pb::condition::Condition as WireCondition;
 use proto::ensemble::raft::v1 as pb;
-use raft_protocol::linearizability::OperationId;
-use raft_protocol::store::{Action, Condition, Item, StoreResponse};
-use raft_protocol::{Index, linearizability};
 use rand::Rng as _;
 use serde_json::{Value, json};
 
@@ -145,79 +141,9 @@ fn item_json(pb::Item { value, version, created, .. }: pb::Item) -> Value {
 
 /// Checks that each operation takes effect at one instant between its invocation and its response.
 fn check_linearizability(history: &History) -> CheckResult {
-    let calls = history.operations.iter().enumerate().filter(|(_, call)| call.name != "watch");
-    let events = |(position, call): (usize, &Operation)| {
-        [(call.began_us, false, position), (call.ended_us, true, position)]
-    };
-    let mut events: Vec<_> = calls.flat_map(events).collect();
-    events.sort_unstable();
-    let (mut operations, mut positions) = (linearizability::History::default(), Vec::new());
-    let mut ids = BTreeMap::new();
-    for (at, has_ended, position) in events {
-        let (call, at) = (&history.operations[position], Duration::from_micros(at));
-        if !has_ended {
-            ids.insert(position, begin(&mut operations, at, call));
-            positions.push(position);
-            continue;
-        }
-        match &call.outcome {
-            Outcome::Succeeded(value) => {
-                operations.complete(ids[&position], at, parse_response(call.name, value));
-            }
-            Outcome::Failed(_) => operations.reject(ids[&position]),
-            Outcome::Unknown(_) => (),
-        }
-    }
     let title = "Reads and writes are linearizable: every read sees the latest write";
-    let (checked, violation) = match operations.check() {
-        Ok(checked) => (checked.completed, None),
-        // The search for an order took too long.
-        Err(violation) if !violation.is_conclusive => (0, None),
-        Err(violation) => {
-            let counterexample = operations.minimal_counterexample(&violation);
-            let calls = counterexample.into_iter().map(|id| positions[id.0]).collect();
-            (positions.len(), Some(Violation { reason: violation.explanation, operations: calls }))
-        }
-    };
-    CheckResult::new("raft/linearizable", title, checked, violation)
-}
-
-fn begin(operations: &mut linearizability::History, at: Duration, call: &Operation) -> OperationId {
-    let text = |name: &str| call.input[name].as_str().unwrap_or_default().as_bytes();
-    let (key, client) = (text("key").into(), call.client);
-    let condition = match call.input["if_version"].as_u64() {
-        None => Condition::Always,
-        Some(0) => Condition::Absent,
-        Some(version) => Condition::Version(Index(version)),
-    };
-    let action = match call.name {
-        "get" => return operations.get(client, at, key),
-        "delete" => Action::Delete { key, condition },
-        _ => Action::Put { key, value: text("value").into(), lease: None, condition },
-    };
-    operations.write(client, at, action)
-}
-
-fn parse_response(operation: &str, response: &Value) -> StoreResponse {
-    let index = |value: &Value| Index(value.as_u64().unwrap_or_default());
-    let item = |item: &Value| {
-        item.is_object().then(|| Item {
-            value: item["value"].as_str().unwrap_or_default().as_bytes().into(),
-            version: index(&item["version"]),
-            created: index(&item["created"]),
-            lease: None,
-        })
-    };
-    let (version, previous) =
-        (index(&response["version"]), response["previous"].as_u64().map(Index));
-    match operation {
-        "get" => StoreResponse::Item(item(&response["found"])),
-        _ if response.get("condition_failed").is_some() => {
-            StoreResponse::ConditionFailed(item(&response["condition_failed"]))
-        }
-        "delete" => StoreResponse::Deleted { version, previous },
-        _ => StoreResponse::Put { version, previous },
-    }
+    let result = SequentialModel::Store.check(history, "raft/linearizable", title);
+    result.expect("the clients record the operations of this model")
 }
 
 /// Checks that the watch returns each change once and in order.

@@ -162,6 +162,9 @@ impl Watcher {
                 Some(Payload::Traffic(traffic)) => {
                     Update::Traffic(response.since_start_us, traffic.sent.into_iter().collect())
                 }
+                Some(Payload::Faults(faults)) => {
+                    Update::Faults(serde_json::from_str(&faults).unwrap_or_default())
+                }
                 Some(Payload::Log(line)) => Update::Log(line),
                 Some(Payload::MissedLogs(lines)) => Update::MissedLogs(lines),
                 Some(Payload::Ready(ready)) => {

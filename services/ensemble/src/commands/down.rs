@@ -37,6 +37,11 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         return Ok(ExitCode::SUCCESS);
     };
     let started = Instant::now();
+    // A service that `ensemble fault freeze` has paused could not shut down.
+    let services = directory.running().ok().flatten().into_iter().flat_map(|state| state.services);
+    services
+        .filter_map(|service| service.pid)
+        .for_each(|pid| _ = send_signal(pid, Signal::Continue));
     if control::send(&directory, &Request::Down).await.is_err() {
         // The supervisor is still starting, is another version, or has just exited.
         if let Err(error) = send_signal(pid, Signal::Terminate)

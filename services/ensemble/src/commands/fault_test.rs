@@ -2,6 +2,7 @@
 
 mod bug;
 mod cluster;
+mod history;
 mod output;
 mod show;
 
@@ -16,8 +17,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::platform::StopSignals;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
-use command::{INCONCLUSIVE, VIOLATED};
-use fault_test::{FaultKind, TestRun, Verdict, Workload};
+use fault_test::{FaultKind, TestRun, Workload};
 use jiff::SignedDuration;
 
 use self::cluster::{Processes, Volumes};
@@ -33,17 +33,17 @@ const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::f
 const SHORT_FAULT: Duration = Duration::from_secs(2);
 const QUICK_SHORT_FAULT: Duration = Duration::from_millis(700);
 
-/// The system to test, and the options.
+/// What to test.
 #[derive(Clone, Debug)]
-pub(crate) struct Arguments {
-    workload: &'static Workload,
-    options: Options,
+pub(crate) enum Arguments {
+    System(&'static Workload, Options),
+    History(history::Arguments),
 }
 
 // Not a doc comment, which clap would show as the help of each system.
 // The options that the tests of all systems share.
 #[derive(Clone, Debug, Args)]
-struct Options {
+pub(crate) struct Options {
     /// How long to inject faults, such as 30s, 5m or 1h [default: until each kind has taken effect]
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     length: Option<Duration>,
@@ -100,6 +100,7 @@ impl Args for Arguments {
             .subcommand_value_name("SYSTEM")
             .subcommand_help_heading("Systems")
             .subcommands(catalog::WORKLOADS.iter().map(system))
+            .subcommand(history::Arguments::augment_args(Command::new("history")))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -111,9 +112,10 @@ impl FromArgMatches for Arguments {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let missing = || clap::Error::new(clap::error::ErrorKind::MissingSubcommand);
         let (name, matches) = matches.subcommand().ok_or_else(missing)?;
-        let workload = catalog::WORKLOADS.iter().find(|workload| workload.system == name);
-        let options = Options::from_arg_matches(matches)?;
-        Ok(Self { workload: workload.ok_or_else(missing)?, options })
+        match catalog::WORKLOADS.iter().find(|workload| workload.system == name) {
+            Some(workload) => Ok(Self::System(workload, Options::from_arg_matches(matches)?)),
+            None => history::Arguments::from_arg_matches(matches).map(Self::History),
+        }
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -130,7 +132,10 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
-    let Arguments { workload, options } = arguments;
+    let (workload, options) = match arguments {
+        Arguments::System(workload, options) => (workload, options),
+        Arguments::History(arguments) => return history::run(&arguments, context),
+    };
     let output = Output::new(workload.system, options.output.as_deref(), context)?;
     if let Some(name) = &options.bug {
         return bug::run(workload, name, options.seed, &output, context.palette);
@@ -151,15 +156,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let report = output.write(workload.system, workload.about, command, &test_run)?;
     let summary = show::summary(workload.system, Some(plan.seed), &test_run, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
-    Ok(exit_code(test_run.verdict()))
-}
-
-fn exit_code(verdict: Verdict) -> ExitCode {
-    match verdict {
-        Verdict::Passed => ExitCode::SUCCESS,
-        Verdict::Failed => ExitCode::from(VIOLATED),
-        Verdict::Inconclusive => ExitCode::from(INCONCLUSIVE),
-    }
+    Ok(show::exit_code(test_run.verdict()))
 }
 
 fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {

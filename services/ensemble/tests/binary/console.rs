@@ -181,6 +181,11 @@ fn console_observes_runs_commands_and_injects_faults() {
     console.wait_for_node("overlay/B", |node| node["traffic"]["C"].as_u64() > Some(0));
     let heal = json!({ "node": "overlay/A", "fault": "heal" });
     assert_eq!(console.post("/faults", &heal), (200, json!({ "ok": true })));
+    // It also shows the faults that someone else injects.
+    sandbox.succeed(&["fault", "delay", "overlay-c", "--max-ms", "7"]);
+    console.wait_for_node("overlay/C", |node| node["faults"]["delay"] == json!([0, 7]));
+    sandbox.succeed(&["fault", "heal", "overlay-c"]);
+    console.wait_for_node("overlay/C", |node| node["faults"] == json!({}));
     // The supervisor restarts a crashed process, and the console finds the new one.
     let before = console.wait_for_node("overlay/F", |_| true)["started"].clone();
     let crash = json!({ "node": "overlay/F", "fault": "crash" });

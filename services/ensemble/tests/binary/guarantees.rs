@@ -1,11 +1,14 @@
 //! Every system passes its fault test, and a fault test can fail.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use fault_test::Workload;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -16,24 +19,60 @@ fn every_system_passes_its_fault_test() {
     let next = AtomicUsize::new(0);
     let test_remaining = || {
         while let Some(workload) = catalog::WORKLOADS.get(next.fetch_add(1, Ordering::Relaxed)) {
-            assert_passes(workload.system);
+            assert_passes(workload);
         }
     };
     // Three at once, because they mostly wait.
     thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(test_remaining)));
 }
 
-fn assert_passes(system: &str) {
-    let sandbox = Sandbox::new();
-    let text = sandbox.succeed(&["test", system, "--for", "3s", "--seed", "1"]);
+fn assert_passes(workload: &Workload) {
+    let (sandbox, system) = (Sandbox::new(), workload.system);
+    let text = sandbox.succeed(&["test", system, "--quick", "--seed", "1"]);
     assert!(text.contains(&format!("{system} passed:")), "{text}");
     let directory = sandbox.path().join(".ensemble/test").join(system);
-    let history = fs::read_to_string(directory.join("history.jsonl")).expect("a history");
-    let operations = history.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
-    let mut succeeded = operations.filter(|operation| operation.get("succeeded").is_some());
-    assert!(succeeded.next().is_some(), "no operation succeeded: {text}");
-    let report = fs::read_to_string(directory.join("report.html")).expect("a report");
+    let read = |name| fs::read_to_string(directory.join(name)).expect(name);
+    let results: Value = serde_json::from_str(&read("results.json")).expect("JSON");
+    let faults = results["faults"].as_array().expect("a list");
+    for kind in workload.nemesis.kinds {
+        let took_effect =
+            |fault: &Value| fault["kind"] == kind.name() && fault["problem"].is_null();
+        assert!(faults.iter().any(took_effect), "{system}: no {kind:?} in {faults:?}");
+    }
+    let guarantees = results["guarantees"].as_array().expect("a list").iter();
+    let guarantees = guarantees.filter(|guarantee| guarantee["id"] != "test/recovery");
+    let row = |it: &Value| {
+        format!(
+            "| {} | {} |",
+            it["title"].as_str().expect("text"),
+            it["limit"].as_str().expect("text")
+        )
+    };
+    assert_eq!(guarantees.map(row).collect::<BTreeSet<_>>(), guarantees_in_readme(system));
+    assert!(read("history.jsonl").contains(r#""type":"ok""#), "no operation succeeded: {text}");
+    let report = read("report.html");
     assert!(!report.contains("src=") && !report.contains("<link"), "it needs other files");
+    if system == "raft" {
+        let history = directory.join("history.jsonl");
+        sandbox.succeed(&["test", "history", "--model", "store", history.to_str().expect("UTF-8")]);
+    }
+}
+
+/// The rows of the table of guarantees.
+fn guarantees_in_readme(system: &str) -> BTreeSet<String> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(system).join("README.md");
+    let readme = fs::read_to_string(path).expect("a README");
+    let table = readme.lines().skip_while(|line| *line != "| Guarantee | Limit |").skip(2);
+    table.take_while(|line| line.starts_with('|')).map(str::to_owned).collect()
+}
+
+#[test]
+fn run_that_is_too_short_for_its_faults_is_inconclusive() {
+    let output = Sandbox::new().run(&["test", "text", "--for", "1s"]);
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(4), "{text}");
+    assert!(text.starts_with("text is inconclusive"), "{text}");
+    assert!(text.contains("the test ended before these faults: kill"), "{text}");
 }
 
 #[test]
@@ -48,7 +87,8 @@ fn interrupted_test_is_checked() {
     lines.next();
     send(child.id(), Signal::INT);
     let rest = lines.collect::<Vec<_>>().join("\n");
-    assert_eq!(child.wait().expect("it ends").code(), Some(0), "{rest}");
+    // It is inconclusive, because the other kinds of faults are missing.
+    assert_eq!(child.wait().expect("it ends").code(), Some(4), "{rest}");
     assert!(rest.contains("all faults are healed"), "{rest}");
     assert!(sandbox.path().join(".ensemble/test/raft/report.html").exists());
 }
@@ -62,6 +102,8 @@ fn injected_bug_prints_a_counterexample() {
     assert_eq!(output.status.code(), Some(3));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("Violated: Reads and writes are linearizable"), "{text}");
+    let report = fs::read_to_string(sandbox.path().join(".ensemble/test/raft/report.html"));
+    assert!(report.expect("a report").contains(r#""verdict":"failed""#));
 }
 
 #[test]
@@ -73,11 +115,11 @@ fn files_of_the_user_in_the_output_directory_are_kept() {
     // The second run replaces the results of the first.
     sandbox.succeed(&test);
     sandbox.succeed(&test);
-    for file in ["history.jsonl", "report.html"] {
+    for file in ["results.json", "history.jsonl", "report.html"] {
         sandbox.write(file, "mine");
         assert!(sandbox.fail(&test, 1).contains(&format!("{file} exists")));
     }
-    for file in ["cluster/index.html", "history.jsonl", "report.html"] {
+    for file in ["cluster/index.html", "results.json", "history.jsonl", "report.html"] {
         assert_eq!(fs::read_to_string(sandbox.path().join(file)).expect(file), "mine");
     }
 }

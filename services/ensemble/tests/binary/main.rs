@@ -2,8 +2,10 @@
 
 mod commands;
 mod console;
+mod faults;
 // Tests start in the order of their names, and these take longest.
 mod guarantees;
+mod histories;
 mod overlay;
 mod processes;
 mod raft;

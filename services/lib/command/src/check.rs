@@ -67,7 +67,8 @@ impl Check {
         drop(sender);
         let mut view_count = 0;
         while let Ok(Some(report)) = tokio::time::timeout_at(end, reports.recv()).await {
-            let Report { key, address, started, update: Update::View(view) } = &report else {
+            let Report { key, address, started, is_faulty, update: Update::View(view) } = &report
+            else {
                 continue;
             };
             unobserved.remove(address);
@@ -77,7 +78,7 @@ impl Check {
             view_count += 1;
             let name = key.split_once('/').map_or("", |(_, name)| name);
             let (view, started) = (Some(view), Some(*started));
-            let (reachable, faulty) = (true, false);
+            let (reachable, faulty) = (true, *is_faulty);
             let node = Observation { key, name, view, reachable, started, faulty };
             checker.observe(now(), &node);
             checker.tick(now());

@@ -25,6 +25,8 @@ pub struct Report {
     pub address: String,
     /// When its process started, in milliseconds since 1970.
     pub started: u64,
+    /// Whether a fault of the network is injected into it.
+    pub is_faulty: bool,
     /// Its state or an event.
     pub update: Update,
 }
@@ -49,10 +51,15 @@ pub async fn watch(
     let channel = connector.connect(address, CONNECT_TIMEOUT).await?;
     let request = WatchRequest { interval_ms: Some(VIEW_INTERVAL_MS), ..WatchRequest::default() };
     let mut responses = ObserveServiceClient::new(channel).watch(request).await?.into_inner();
+    let mut is_faulty = false;
     while let Some(response) = responses.next().await.transpose()? {
         let update = match response.payload {
             Some(Payload::View(view)) => Update::View(serde_json::from_str(&view)?),
             Some(Payload::Event(event)) => Update::Event(event),
+            Some(Payload::Faults(faults)) => {
+                is_faulty = faults != "[]";
+                continue;
+            }
             Some(
                 Payload::Missed(_)
                 | Payload::Traffic(_)
@@ -64,7 +71,9 @@ pub async fn watch(
         };
         let key = format!("{system}/{}", response.node);
         let started = now().saturating_sub(response.since_start_us / 1_000);
-        reports.send(Report { key, address: address.to_owned(), started, update }).await?;
+        reports
+            .send(Report { key, address: address.to_owned(), started, is_faulty, update })
+            .await?;
     }
     Ok(())
 }

@@ -59,7 +59,7 @@ function words(value) {
 function describe(operation) {
   const outcome = operation.outcome === 0 ? "→" : `${OUTCOMES[operation.outcome]}:`;
   return [
-    `client ${operation.client}: ${operation.name} ${words(operation.input)}`,
+    `client ${operation.client}: ${operation.name} ${words(operation.input ?? {})}`,
     `${outcome} ${words(operation.response)}`,
     `${timestamp(operation.began)}, ${duration(operation.ended - operation.began)}`,
   ].join("\n");
@@ -69,26 +69,32 @@ function describe(operation) {
 
 function resultIcon() {
   const icon = element("div.result-icon", { "aria-hidden": "true" });
-  const path = data.passed ? "M5 12.5l4.6 4.6L19 7.4" : "M7 7l10 10M17 7L7 17";
-  icon.innerHTML = `<svg viewBox="0 0 24 24"><path d="${path}"/></svg>`;
+  const paths = {
+    passed: "M5 12.5l4.6 4.6L19 7.4",
+    failed: "M7 7l10 10M17 7L7 17",
+    inconclusive: "M8.5 9a3.5 3.5 0 1 1 5 3.2c-1 .5-1.5 1.1-1.5 2.1M12 18.4v.1",
+  };
+  icon.innerHTML = `<svg viewBox="0 0 24 24"><path d="${paths[data.verdict]}"/></svg>`;
   return icon;
 }
 
 function header() {
   const faults = data.faults.length;
   const during = faults === 0 ? "without faults" : `with ${plural(faults, "fault")}`;
+  const verdict = data.verdict === "inconclusive" ? "is inconclusive" : data.verdict;
   const all = data.counts.reduce((sum, value) => sum + value, 0);
   return element(
     "header",
-    { class: data.passed ? "hero" : "hero failed" },
+    { class: `hero ${data.verdict}` },
     resultIcon(),
     element(
       "div",
-      element("h1", `${data.system} ${data.passed ? "passed" : "failed"}`),
+      element("h1", `${data.system} ${verdict}`),
       element(
         "p.soft",
         `${plural(all, "operation")} in ${duration(total)}, ${during}. ${data.about}`,
       ),
+      data.inconclusive_reasons.map((reason) => element("p.reason", `Inconclusive: ${reason}`)),
     ),
   );
 }
@@ -119,7 +125,7 @@ function figures() {
 }
 
 function guarantee(result) {
-  const state = { true: "passed", false: "failed", null: "inconclusive" }[result.passed];
+  const state = result.verdict;
   const marks = { passed: "✓", failed: "✗", inconclusive: "–" };
   const matching = result.operations.map((index) => operations[index]);
   const show = () => {
@@ -134,7 +140,8 @@ function guarantee(result) {
     { class: state },
     element("span.mark", { "aria-label": state }, marks[state]),
     element("span", result.title),
-    element("span.soft", result.passed === null ? "inconclusive" : count(result.checked)),
+    element("span.soft", state === "inconclusive" ? state : count(result.checked)),
+    result.limit === "" ? null : element("span.soft.limit", `Limit: ${result.limit}`),
     result.reason === null ? null : element("pre", result.reason),
     matching.length === 0
       ? null
@@ -145,6 +152,12 @@ function guarantee(result) {
           element("button", { onclick: show }, "Show it in the timeline"),
         ),
   );
+}
+
+/** The steps of a simulation that led to the violation. */
+function counterexample() {
+  const lines = data.counterexample.map(([at, text]) => `${timestamp(at)}  ${text}`);
+  return element("section.card", element("h2", "Counterexample"), element("pre", lines.join("\n")));
 }
 
 function outages() {
@@ -426,7 +439,7 @@ function textAt(event) {
     (one) => one.began_us - tolerance <= at && at <= one.ended_us + tolerance,
   );
   const describeFault = (fault) =>
-    `${fault.kind}: ${fault.nodes.join(", ")}\n${timestamp(fault.began_us)}, ${duration(fault.ended_us - fault.began_us)}`;
+    `${fault.kind}: ${fault.description}\n${timestamp(fault.began_us)}, ${duration(fault.ended_us - fault.began_us)}`;
   if (event.clientX - box.left < GUTTER) return "";
   if (y >= offsets.clients) {
     const client = clients[Math.floor((y - offsets.clients) / CLIENT)];
@@ -604,6 +617,7 @@ document
     header(),
     figures(),
     outageCard === null ? results : element("div.columns", results, outageCard),
+    ...(data.counterexample.length === 0 ? [] : [counterexample()]),
     timeline(),
     element(
       "footer",

@@ -108,7 +108,9 @@ fn check_run(workload: &Workload, run: Run) -> Option<Counterexample> {
         results.iter().find_map(|it| Some((&it.title, it.violation.as_ref()?)))?;
     let guarantee = run.violation.is_none().then(|| title.clone());
     let (reason, events) = (violation.reason.clone(), explain(&run, violation));
-    let test_run = test_run(workload, run, results);
+    let counterexample =
+        events.iter().map(|(at, line)| (microseconds(*at), line.clone())).collect();
+    let test_run = TestRun { counterexample, ..test_run(workload, run, results) };
     Some(Counterexample { seed: 0, attempts: 0, guarantee, reason, events, test_run })
 }
 
@@ -157,7 +159,7 @@ fn test_run(workload: &Workload, run: Run, mut results: Vec<CheckResult>) -> Tes
     results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
     // A simulation has only some of the operations of a real run.
     results.retain(|result| result.inconclusive_reason.is_none());
-    TestRun { history, results, problems: Vec::new(), nodes, events, ended_us }
+    TestRun { history, results, nodes, events, ended_us, ..TestRun::default() }
 }
 
 /// Keeps the events that are relevant to a violation: those with the same subject, such as `term
@@ -201,7 +203,10 @@ fn last_events(mut events: Vec<(Duration, String)>) -> Vec<(Duration, String)> {
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { client, name, input, outcome, .. } = self;
-        write!(f, "client {client}: {name}{}", Fields(input))?;
+        write!(f, "client {client}: {name}")?;
+        if !input.is_null() {
+            write!(f, "{}", Fields(input))?;
+        }
         match outcome {
             Outcome::Succeeded(response) => write!(f, " →{}", Fields(response)),
             Outcome::Failed(reason) => write!(f, " failed: {reason}"),

@@ -11,7 +11,7 @@ use crate::check_result::{CheckResult, Violation};
 use crate::faults::Fault;
 
 /// The maximum number of operations in a history. The clients stop when it is full.
-const OPERATIONS_LIMIT: usize = 1_000_000;
+pub(crate) const OPERATIONS_LIMIT: usize = 1_000_000;
 
 /// One operation of a client.
 #[derive(Clone, Debug, PartialEq)]

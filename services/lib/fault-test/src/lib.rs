@@ -18,6 +18,7 @@ mod faults;
 mod history;
 mod history_file;
 mod load;
+mod models;
 mod nemesis;
 pub mod network;
 mod observer;
@@ -41,8 +42,9 @@ pub use self::counterexample::{
 };
 pub use self::faults::{Fault, FaultKind, NemesisConfig, Timing};
 pub use self::history::{History, Operation, Outcome};
-pub use self::history_file::{is_history, json_lines};
+pub use self::history_file::{HistoryFile, is_history, json_lines, read_history};
 pub use self::load::Load;
+pub use self::models::SequentialModel;
 pub use self::nemesis::Cluster;
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};

@@ -34,6 +34,7 @@ struct Data<'a> {
     faults: Vec<&'a Fault>,
     nodes: &'a [NodeTimeline],
     events: &'a [NodeEvent],
+    counterexample: &'a [(u64, String)],
     /// The numbers of successful, failed and unknown operations.
     counts: [usize; 3],
     /// The page shows one in every `step` successful operations.
@@ -105,6 +106,7 @@ pub fn html(system: &str, about: &str, command: String, test_run: &TestRun) -> S
         faults: test_run.faults().collect(),
         nodes: &test_run.nodes,
         events: &test_run.events,
+        counterexample: &test_run.counterexample,
         counts,
         step,
         operations: rows.collect(),

@@ -22,6 +22,8 @@ pub struct TestRun {
     pub nodes: Vec<NodeTimeline>,
     /// The events of the nodes.
     pub events: Vec<NodeEvent>,
+    /// For a simulation, the steps that led to its violation, with their times in microseconds.
+    pub counterexample: Vec<(u64, String)>,
     /// When the test ended, in microseconds since the start.
     pub ended_us: u64,
 }

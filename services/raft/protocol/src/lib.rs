@@ -56,7 +56,6 @@ mod error;
 mod follower;
 mod interface;
 mod leader;
-pub mod linearizability;
 mod log;
 mod membership;
 mod message;

@@ -38,7 +38,9 @@ impl Output {
         let directory = chosen.unwrap_or_else(|| own.clone());
         if directory != own {
             check_replaceable(&directory.join(REPORT), fault_test::is_report)?;
-            check_replaceable(&directory.join(HISTORY), fault_test::is_history)?;
+            if name != "history" {
+                check_replaceable(&directory.join(HISTORY), fault_test::is_history)?;
+            }
             check_replaceable(&directory.join(RESULTS), |text| {
                 text.starts_with("{\n  \"tested\":")
             })?;
@@ -54,8 +56,20 @@ impl Output {
         self.own.join("cluster")
     }
 
-    /// Writes the files, and returns the path of the report.
+    /// Writes the history, the results and the report, and returns the path of the report.
     pub(super) fn write(
+        &self,
+        tested: &str,
+        about: &str,
+        command: String,
+        test_run: &TestRun,
+    ) -> Result<PathBuf> {
+        self.write_file(HISTORY, fault_test::json_lines(&test_run.history))?;
+        self.write_report(tested, about, command, test_run)
+    }
+
+    /// Writes the results and the report, and returns the path of the report.
+    pub(super) fn write_report(
         &self,
         tested: &str,
         about: &str,
@@ -70,16 +84,14 @@ impl Output {
             "guarantees": test_run.results,
             "faults": test_run.history.faults,
         });
-        let files = [
-            (REPORT, fault_test::html(tested, about, command, test_run)),
-            (HISTORY, fault_test::json_lines(&test_run.history)),
-            (RESULTS, format!("{results:#}\n")),
-        ];
-        for (name, text) in files {
-            let path = self.directory.join(name);
-            fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-        }
-        Ok(self.directory.join(REPORT))
+        self.write_file(RESULTS, format!("{results:#}\n"))?;
+        self.write_file(REPORT, fault_test::html(tested, about, command, test_run))
+    }
+
+    fn write_file(&self, name: &str, text: String) -> Result<PathBuf> {
+        let path = self.directory.join(name);
+        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(path)
     }
 }
 

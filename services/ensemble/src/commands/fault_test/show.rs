@@ -3,9 +3,10 @@
 use std::cell::Cell;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
 
-use command::{Cell as TableCell, Colour, Table, paint};
+use command::{Cell as TableCell, Colour, INCONCLUSIVE, Table, VIOLATED, paint};
 use fault_test::{Fault, Options, Progress, TestRun, Verdict};
 use tokio::time::Instant;
 
@@ -126,5 +127,13 @@ fn colour(verdict: Verdict) -> Colour {
         Verdict::Passed => Colour::Green,
         Verdict::Failed => Colour::Red,
         Verdict::Inconclusive => Colour::Yellow,
+    }
+}
+
+pub(super) fn exit_code(verdict: Verdict) -> ExitCode {
+    match verdict {
+        Verdict::Passed => ExitCode::SUCCESS,
+        Verdict::Failed => ExitCode::from(VIOLATED),
+        Verdict::Inconclusive => ExitCode::from(INCONCLUSIVE),
     }
 }

@@ -10,6 +10,8 @@ use tonic::{Code, Status};
 use crate::client::channel::{Channel, Connector};
 use crate::client::request;
 
+/// The error of a process that accepts no faults.
+pub const FAULTS_ARE_OFF: &str = "fault injection is off";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -142,7 +144,7 @@ async fn connect(connector: &Connector, address: &str) -> Result<Client, String>
 
 fn reason(status: Status) -> String {
     match status.code() == Code::Unimplemented {
-        true => "fault injection is off".to_owned(),
+        true => FAULTS_ARE_OFF.to_owned(),
         false => status.message().to_owned(),
     }
 }

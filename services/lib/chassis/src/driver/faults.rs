@@ -15,6 +15,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::client::inject::Injection;
+
+/// How many faults a process reports to observers.
+const INJECTIONS_LIMIT: usize = 64;
 /// How long TCP waits before it sends a lost segment again: the minimum of Linux.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -50,6 +54,8 @@ struct State {
     drop_probability: f64,
     random: Option<StdRng>,
     affected_messages: u64,
+    /// The requests that have led to this state, for observers.
+    injections: Vec<Injection>,
 }
 
 impl State {
@@ -139,6 +145,19 @@ impl InjectedFaults {
     /// Drops each incoming message with this probability, 0 to 1.
     pub(crate) fn set_drop_probability(&self, probability: f64) {
         self.seeded_state().drop_probability = probability;
+    }
+
+    /// Records a fault of the network for observers. A repeated one moves to the end.
+    pub(crate) fn record(&self, injection: Injection) {
+        let injections = &mut self.state().injections;
+        injections.retain(|earlier| *earlier != injection);
+        injections.drain(..injections.len().saturating_sub(INJECTIONS_LIMIT - 1));
+        injections.push(injection);
+    }
+
+    /// The recorded faults since the last heal, from the oldest to the newest.
+    pub(crate) fn injections(&self) -> Vec<Injection> {
+        self.state().injections.clone()
     }
 
     /// Removes all faults, and returns how many messages they have affected.

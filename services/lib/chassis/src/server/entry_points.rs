@@ -124,6 +124,7 @@ impl Chassis {
             events: self.events.clone(),
             traffic: self.traffic.clone(),
             logs: self.logs.clone(),
+            faults: self.faults.clone(),
             request_view,
             ready: services.ready.iter().map(|(_, ready)| ready.clone()).collect(),
             shutdown: self.shutdown.clone(),

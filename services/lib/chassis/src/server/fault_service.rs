@@ -16,6 +16,7 @@ use protocol::NodeId;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
+use crate::client::inject::{self, Injection};
 use crate::server::status::invalid;
 use crate::{InjectedFaults, disk};
 
@@ -68,6 +69,12 @@ impl FaultService for FaultInjector {
         if direction != Direction::In {
             self.faults.block_outgoing(&peers);
         }
+        let direction = match direction {
+            Direction::Unspecified => inject::Direction::Both,
+            Direction::In => inject::Direction::In,
+            Direction::Out => inject::Direction::Out,
+        };
+        self.faults.record(Injection::Partition { peers: request.peers, direction });
         Ok(Response::new(PartitionResponse {}))
     }
 
@@ -82,6 +89,7 @@ impl FaultService for FaultInjector {
         warn!(min_ms, max_ms, "fault: delay");
         let time = |ms| Duration::from_millis(u64::from(ms));
         self.faults.set_delay(time(min_ms)..=time(max_ms));
+        self.faults.record(Injection::Delay { min_ms, max_ms });
         Ok(Response::new(DelayResponse {}))
     }
 
@@ -92,6 +100,7 @@ impl FaultService for FaultInjector {
         }
         warn!(probability, "fault: drop");
         self.faults.set_drop_probability(probability);
+        self.faults.record(Injection::Drop { probability });
         Ok(Response::new(DropResponse {}))
     }
 

@@ -16,8 +16,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use crate::client::inject::Injection;
 use crate::telemetry::log_stream::{LogSubscription, Logs};
-use crate::{Events, Shutdown, Traffic};
+use crate::{Events, InjectedFaults, Shutdown, Traffic};
 
 /// Responses buffered for each watcher.
 const RESPONSE_LIMIT: usize = 16;
@@ -36,6 +37,7 @@ pub(crate) struct Observer {
     pub(crate) events: Events,
     pub(crate) traffic: Traffic,
     pub(crate) logs: Logs,
+    pub(crate) faults: InjectedFaults,
     pub(crate) request_view: ViewRequest,
     /// The readiness of each service that has one.
     pub(crate) ready: Vec<watch::Receiver<bool>>,
@@ -84,6 +86,7 @@ impl Observer {
             logs: (min_level != LogLevel::Unspecified).then(|| self.logs.watch(min_level)),
             last_ready: None,
             last_view: None,
+            last_faults: Vec::new(),
             sent: TrafficReport::default(),
             responses,
         }
@@ -103,6 +106,8 @@ struct Watcher {
     last_ready: Option<bool>,
     /// The last view that was sent.
     last_view: Option<serde_json::Value>,
+    /// The last faults that were sent.
+    last_faults: Vec<Injection>,
     /// The last traffic that was sent.
     sent: TrafficReport,
     responses: Responses,
@@ -127,10 +132,14 @@ impl Watcher {
                     Err(RecvError::Lagged(missed)) => Some(Payload::Missed(missed)),
                     Err(RecvError::Closed) => return,
                 },
-                _ = view_ticks.tick() => {
-                    let Some(view) = (self.observer.request_view)().await else { return };
-                    self.changed_view(view)
-                }
+                _ = view_ticks.tick() => match self.changed_faults() {
+                    // They come before a view, which may show their effect.
+                    Some(faults) => Some(faults),
+                    None => {
+                        let Some(view) = (self.observer.request_view)().await else { return };
+                        self.changed_view(view)
+                    }
+                },
                 _ = ready_ticks.tick(), if has_readiness => self.changed_readiness(),
                 _ = traffic_ticks.tick() => self.changed_traffic(),
                 line = next_log_line(&mut self.logs) => Some(line),
@@ -146,6 +155,13 @@ impl Watcher {
                 return;
             }
         }
+    }
+
+    fn changed_faults(&mut self) -> Option<Payload> {
+        let faults =
+            Some(self.observer.faults.injections()).filter(|it| *it != self.last_faults)?;
+        self.last_faults = faults;
+        serde_json::to_string(&self.last_faults).ok().map(Payload::Faults)
     }
 
     fn changed_view(&mut self, view: serde_json::Value) -> Option<Payload> {
@@ -192,6 +208,7 @@ mod tests {
             events: Events::default(),
             traffic: Traffic::default(),
             logs: Logs::default(),
+            faults: InjectedFaults::default(),
             request_view: Arc::new(|| Box::pin(async { Some(json!({ "idle": true })) })),
             ready: Vec::new(),
             shutdown: Shutdown::default(),

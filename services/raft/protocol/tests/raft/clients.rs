@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::{NodeId, RequestId, Trace};
-use raft_protocol::linearizability::{History, OperationId};
 use raft_protocol::store::{
     Action, Command, Condition, Item, Key, LeaseId, Query, SessionId, SessionSequence,
     StoreResponse, Value,
@@ -17,6 +16,7 @@ use raft_protocol::{Error, Request, Route};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
+use crate::history::{History, OperationId};
 use crate::{EventCounts, ms};
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -295,7 +295,7 @@ impl Clients {
         (client.pending, client.due) = (None, now + ms(5));
         match pending.kind {
             Kind::Get(id, key) | Kind::SingleKey(id, key) => {
-                self.record_response(pending.client, (id, key), now, response);
+                self.record_response(pending.client, (id, key), response);
             }
             Kind::Range(gets) => {
                 let StoreResponse::Items(items, more) = response else {
@@ -305,7 +305,7 @@ impl Clients {
                 let items = items.into_iter().collect::<BTreeMap<_, _>>();
                 for (key, id) in gets {
                     let item = items.get(&key).cloned();
-                    self.history.complete(id, now, StoreResponse::Item(item));
+                    self.history.complete(id, StoreResponse::Item(item));
                 }
             }
             Kind::InSession => {
@@ -318,7 +318,7 @@ impl Clients {
                         StoreResponse::ResponseDiscarded,
                         "the response of a pending command was discarded"
                     );
-                    self.record_response(pending.client, (retried.id, retried.key), now, response);
+                    self.record_response(pending.client, (retried.id, retried.key), response);
                 }
             }
             Kind::OpenSession => {
@@ -350,7 +350,6 @@ impl Clients {
         &mut self,
         client: usize,
         (id, key): (OperationId, Key),
-        now: Duration,
         response: StoreResponse,
     ) {
         if let StoreResponse::Item(Some(item)) | StoreResponse::ConditionFailed(Some(item)) =
@@ -358,7 +357,7 @@ impl Clients {
         {
             self.clients[client].seen.insert(key, item.clone());
         }
-        self.history.complete(id, now, response);
+        self.history.complete(id, response);
     }
 
     pub(crate) fn on_error(&mut self, request_id: RequestId, now: Duration, error: &Error) {

@@ -1,7 +1,9 @@
 //! Simulations of whole Raft clusters with random faults, and golden scripts of single scenarios.
 
 mod clients;
+mod history;
 mod invariants;
+mod linearizable_store;
 mod observer;
 mod scripts;
 mod simulation;

@@ -460,9 +460,8 @@ impl Simulation {
     }
 
     fn check_history(&mut self) {
-        let checked = self.clients.history.check();
-        let checked = checked.unwrap_or_else(|violation| panic!("{}", violation.explanation));
-        self.counts.add("unknown operations that took effect", checked.took_effect as u64);
+        let took_effect = self.clients.history.check().unwrap_or_else(|reason| panic!("{reason}"));
+        self.counts.add("unknown operations that took effect", took_effect as u64);
         for (lease, version) in self.invariants.expired_leases() {
             let (Some(known), Some(expired_at)) =
                 (self.clients.leases.get(&lease), self.expired.get(&version))

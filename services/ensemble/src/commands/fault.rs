@@ -1,0 +1,259 @@
+//! `ensemble fault`: injects faults into running services by hand, as the nemesis of a test does.
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use chassis::client::channel::Connector;
+use chassis::client::inject::{self, Direction, Injection};
+use chassis::platform::{Signal, send_signal};
+use clap::{Args, Subcommand, value_parser};
+use command::{Frontend as _, Node};
+use fault_test::network;
+
+use super::Context;
+use super::system::frontend::Terminal;
+use crate::supervisor::state::State;
+use crate::terminal::suggest::suggestion;
+
+/// The longest suspension that a process accepts, in milliseconds.
+const SUSPENSION_MS: u32 = 600_000;
+/// How long a service has to accept a connection, so that it counts as running.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+const EXAMPLES: &str = "Examples:
+  ensemble fault partition raft-1,raft-2          two nodes against the other three
+  ensemble fault partition raft-1 --from raft-2   only this link
+  ensemble fault delay raft-3 --max-ms 500
+  ensemble fault loss transfer --probability 0.1
+  ensemble fault freeze raft-4
+  ensemble fault heal
+
+A fault lasts until `heal`, or until its process restarts. Containers need ENSEMBLE_FAULTS=on.
+Among the peers of a system such as raft, faults of the network apply to their messages to each
+other. In the other systems, they apply to all messages of a service, those of clients included.";
+
+/// Partition, delay or freeze running services, until `fault heal`
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    fault: Fault,
+}
+
+#[derive(Debug, Subcommand)]
+enum Fault {
+    /// Block the messages between these services and the rest of their system
+    Partition {
+        #[command(flatten)]
+        group: Group,
+        /// Block only the messages between them and these services
+        #[arg(long, value_name = "SERVICES", value_delimiter = ',')]
+        from: Vec<String>,
+        /// Block only the messages to them (in), or only those from them (out)
+        #[arg(long, value_name = "DIRECTION", value_parser = ["in", "out"])]
+        one_way: Option<String>,
+    },
+    /// Delay each message of these services by a random time, which reorders them
+    Delay {
+        #[command(flatten)]
+        group: Group,
+        /// The shortest delay in milliseconds
+        #[arg(long, value_name = "MS", default_value_t = 0, value_parser = value_parser!(u32).range(..=60_000))]
+        min_ms: u32,
+        /// The longest delay in milliseconds [default: 200 more than the shortest]
+        #[arg(long, value_name = "MS", value_parser = value_parser!(u32).range(..=60_000))]
+        max_ms: Option<u32>,
+    },
+    /// Drop messages of these services at random
+    Loss {
+        #[command(flatten)]
+        group: Group,
+        /// The probability that a message is dropped, from 0 to 1
+        #[arg(long, default_value_t = 0.3, value_parser = probability)]
+        probability: f64,
+    },
+    /// Pause these services with SIGSTOP; in a container, suspend them for ten minutes
+    Freeze(Group),
+    /// Remove all faults of these services [default: of all services]
+    Heal {
+        #[arg(value_name = "SERVICES", value_delimiter = ',')]
+        services: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Group {
+    /// The services, separated by commas; `ensemble ps` lists them
+    #[arg(value_name = "SERVICES", value_delimiter = ',', required = true)]
+    services: Vec<String>,
+}
+
+fn probability(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|it| (0.0..=1.0).contains(it)).ok_or("use a number from 0 to 1")
+}
+
+pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
+    let services = Services::find(context)?;
+    let outcome = match &arguments.fault {
+        Fault::Partition { group, from, one_way } => {
+            let direction = match one_way.as_deref() {
+                None => Direction::Both,
+                Some("in") => Direction::In,
+                Some(_) => Direction::Out,
+            };
+            services.partition(&group.services, from, direction).await?
+        }
+        Fault::Delay { group, min_ms, max_ms } => {
+            let (min_ms, max_ms) = (*min_ms, max_ms.unwrap_or((min_ms + 200).min(60_000)));
+            ensure!(min_ms <= max_ms, "--max-ms {max_ms} is less than --min-ms {min_ms}");
+            let names = services.inject(group, Injection::Delay { min_ms, max_ms }).await?;
+            format!("{names}: messages are delayed by {min_ms} to {max_ms} ms")
+        }
+        Fault::Loss { group, probability } => {
+            let names =
+                services.inject(group, Injection::Drop { probability: *probability }).await?;
+            format!("{names}: messages are lost with probability {probability}")
+        }
+        Fault::Freeze(group) => services.freeze(&group.services).await?,
+        Fault::Heal { services: names } => services.heal(names, context).await?,
+    };
+    writeln!(io::stdout(), "{outcome}")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The services that are running or, for containers, that the compose file describes.
+struct Services {
+    /// Each node, and the name of its system.
+    nodes: Vec<(&'static str, Node)>,
+    state: Option<State>,
+    connector: Connector,
+}
+
+impl Services {
+    fn find(context: &Context) -> Result<Self> {
+        let (mut nodes, mut connector) = (Vec::new(), Connector::new(None));
+        for system in catalog::WORKLOADS.iter().map(|workload| workload.system) {
+            let terminal = Terminal::with_timeout(CONNECT_TIMEOUT.as_secs_f64(), system, context)?;
+            nodes.extend(terminal.nodes(system).into_iter().map(|node| (system, node)));
+            connector = terminal.connector().clone();
+        }
+        Ok(Self { nodes, state: context.directory()?.running()?, connector })
+    }
+
+    /// Returns the nodes with these names, each once.
+    fn named(&self, names: &[String]) -> Result<Vec<Node>> {
+        let all = || self.nodes.iter().map(|(_, node)| node);
+        if let Some(name) = names.iter().find(|name| all().all(|node| node.service != **name)) {
+            let suggestion = suggestion(name, all().map(|node| node.service.as_str()));
+            bail!("{name} is not a service of a system{suggestion}");
+        }
+        Ok(all().filter(|node| names.contains(&node.service)).cloned().collect())
+    }
+
+    /// Like [`Self::named`], but first checks that each accepts faults, so that a fault is injected
+    /// into all or none.
+    async fn accepting(&self, names: &[String]) -> Result<Vec<Node>> {
+        let nodes = self.named(names)?;
+        for Node { service, address, .. } in &nodes {
+            inject::peer_name(&self.connector, address).await.map_err(|reason| {
+                anyhow!(
+                    "{service}: {reason}; it must run with ENSEMBLE_FAULTS=on, and must not be frozen"
+                )
+            })?;
+        }
+        Ok(nodes)
+    }
+
+    async fn inject(&self, group: &Group, fault: Injection) -> Result<String> {
+        let nodes = self.accepting(&group.services).await?;
+        for node in &nodes {
+            network::inject(&self.connector, node, &fault).await.map_err(anyhow::Error::msg)?;
+        }
+        Ok(list(&nodes))
+    }
+
+    async fn partition(
+        &self,
+        names: &[String],
+        from: &[String],
+        direction: Direction,
+    ) -> Result<String> {
+        let of_either_side =
+            |node: &Node| names.contains(&node.service) || from.contains(&node.service);
+        let group = self.accepting(names).await?;
+        let mut others = self.accepting(from).await?;
+        let mut systems = self.nodes.iter().filter(|(_, node)| of_either_side(node)).map(|it| it.0);
+        let system = systems.next().context("name a service")?;
+        ensure!(systems.all(|other| other == system), "name the services of one system");
+        ensure!(!others.iter().any(|it| group.contains(it)), "a service cannot be on both sides");
+        let peer_name = async |node: &Node| inject::peer_name(&self.connector, &node.address).await;
+        for node in group.iter().chain(&others).filter(|_| !from.is_empty()) {
+            ensure!(
+                peer_name(node).await.is_ok_and(|name| name.is_some()),
+                "{} can only be partitioned from everything; remove --from",
+                node.service
+            );
+        }
+        let rest =
+            self.nodes.iter().filter(|(other, node)| *other == system && !of_either_side(node));
+        for (_, node) in rest.filter(|_| from.is_empty()) {
+            match peer_name(node).await {
+                Ok(name) => others.extend(name.map(|_| node.clone())),
+                Err(reason) if reason == inject::FAULTS_ARE_OFF => (),
+                Err(_) => {
+                    eprintln!("ensemble: {} does not respond, and is on neither side", node.service)
+                }
+            }
+        }
+        let partition = network::partition(&self.connector, &group, &others, direction).await;
+        partition.map_err(anyhow::Error::msg)?;
+        let others = if others.is_empty() { "everything".to_owned() } else { list(&others) };
+        let group = list(&group);
+        Ok(match direction {
+            Direction::Both => format!("{group}: partitioned from {others}"),
+            Direction::In => format!("{group}: no messages arrive from {others}"),
+            Direction::Out => format!("{group}: no messages leave for {others}"),
+        })
+    }
+
+    /// Sends a signal to a local process. Returns false if it runs elsewhere.
+    fn signal(&self, node: &Node, signal: Signal) -> bool {
+        let service = self.state.as_ref().and_then(|state| state.service(&node.service));
+        service.and_then(|service| service.pid).is_some_and(|pid| send_signal(pid, signal).is_ok())
+    }
+
+    async fn freeze(&self, names: &[String]) -> Result<String> {
+        let nodes = self.named(names)?;
+        for node in nodes.iter().filter(|node| !self.signal(node, Signal::Stop)) {
+            let group = Group { services: vec![node.service.clone()] };
+            self.inject(&group, Injection::Suspend { for_ms: SUSPENSION_MS }).await?;
+        }
+        Ok(format!("{}: frozen", list(&nodes)))
+    }
+
+    /// Heals the named services, or else all that run.
+    async fn heal(&self, names: &[String], context: &Context) -> Result<String> {
+        let all = || self.nodes.iter().map(|(_, node)| node.clone()).collect();
+        let nodes = if names.is_empty() { all() } else { self.named(names)? };
+        let is_local: Vec<_> =
+            nodes.iter().map(|node| self.signal(node, Signal::Continue)).collect();
+        let mut healed = Vec::new();
+        for (node, is_local) in nodes.into_iter().zip(is_local) {
+            match inject::heal(&self.connector, &node.address).await {
+                Ok(_) => healed.push(node),
+                Err(reason) if reason == inject::FAULTS_ARE_OFF => healed.push(node),
+                Err(reason) if is_local || !names.is_empty() => bail!("{}: {reason}", node.service),
+                // It is not running.
+                Err(_) => (),
+            }
+        }
+        ensure!(!healed.is_empty(), context.nothing_runs_message());
+        Ok(format!("{}: healed", list(&healed)))
+    }
+}
+
+fn list(nodes: &[Node]) -> String {
+    nodes.iter().map(|node| node.service.as_str()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,44 @@
+//! `ensemble fault` has an effect that clients notice, until `heal`.
+
+use crate::sandbox::{Sandbox, eventually};
+
+#[test]
+fn minority_of_a_partition_serves_nothing_until_it_is_healed() {
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["raft"]);
+    let services = sandbox.succeed(&["ps"]);
+    let put = |service: &str| {
+        let line = services.lines().find(|line| line.starts_with(service)).expect(service);
+        let address = line.split(' ').find(|word| word.contains(':')).expect("an address");
+        let arguments = ["raft", "--endpoints", address, "--timeout", "2", "put", "key", "value"];
+        sandbox.run(&arguments).status.success().then_some(())
+    };
+    let text = sandbox.succeed(&["fault", "partition", "raft-1,raft-2"]);
+    assert_eq!(text, "raft-1, raft-2: partitioned from raft-3, raft-4, raft-5\n");
+    eventually("the majority serves", || put("raft-3"));
+    eventually("the minority has no leader", || {
+        let status = sandbox.succeed(&["raft", "status"]);
+        let mut minority = status.lines().filter(|line| line.starts_with(['1', '2']));
+        minority.all(|line| line.contains("candidate")).then_some(())
+    });
+    sandbox.succeed(&["fault", "freeze", "raft-3"]);
+    assert!(put("raft-4").is_none(), "two of five nodes have committed a write");
+    sandbox.succeed(&["fault", "heal"]);
+    eventually("the former minority serves", || put("raft-1"));
+}
+
+#[test]
+fn service_without_peers_is_partitioned_from_its_clients() {
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["text"]);
+    for fault in
+        [&["partition"][..], &["loss", "--probability", "1"], &["delay", "--min-ms", "9000"]]
+    {
+        sandbox.succeed(&[&["fault"], fault, &["text"]].concat());
+        assert!(!sandbox.run(&["text", "--timeout", "1", "reverse", "ab"]).status.success());
+        sandbox.succeed(&["fault", "heal", "text"]);
+        assert!(sandbox.succeed(&["text", "--timeout", "60", "reverse", "ab"]).contains("ba"));
+    }
+    assert!(sandbox.fail(&["fault", "freeze", "txt"], 1).contains("did you mean text?"));
+    assert!(sandbox.fail(&["fault", "loss", "raft-1"], 1).contains("raft-1"));
+}

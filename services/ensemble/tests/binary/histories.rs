@@ -1,0 +1,93 @@
+//! `ensemble test history` checks files that other programs have written.
+
+use std::fs;
+use std::path::Path;
+
+use crate::sandbox::Sandbox;
+
+/// Histories of etcd that Jepsen recorded, with their verdicts in their names. They are the test
+/// data of the Porcupine checker, and not part of this repository.
+const JEPSEN_HISTORIES: &str = "../../../shared/cases/histories";
+
+/// Checks events such as `0 invoke write 1`, and returns the exit code and all output.
+fn check(events: &[&str]) -> (Option<i32>, String) {
+    let line = |event: &&str| match event.split(' ').collect::<Vec<_>>()[..] {
+        [process, kind, f, value] => {
+            format!(r#"{{"process":{process},"type":"{kind}","f":"{f}","value":{value}}}"#)
+        }
+        _ => (*event).to_owned(),
+    };
+    let sandbox = Sandbox::empty();
+    sandbox.write("h.jsonl", &events.iter().map(line).collect::<Vec<_>>().join("\n"));
+    let output = sandbox.run(&["test", "history", "--model", "register", "h.jsonl"]);
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
+}
+
+#[test]
+fn outcome_of_a_write_decides_which_reads_are_valid() {
+    for (outcome, read, code) in [
+        ("ok", "1", 0),
+        ("ok", "null", 3),
+        ("fail", "1", 3),
+        ("fail", "null", 0),
+        ("info", "1", 0),
+        ("info", "null", 0),
+        ("info", "2", 3),
+    ] {
+        let (end, response) = (format!("0 {outcome} write 1"), format!("1 ok read {read}"));
+        let (actual, text) = check(&["0 invoke write 1", &end, "1 invoke read null", &response]);
+        assert_eq!(actual, Some(code), "{outcome}, {read}: {text}");
+    }
+}
+
+#[test]
+fn counterexample_names_its_lines() {
+    let (_, text) = check(&[
+        "0 invoke write 1",
+        "0 ok write 1",
+        r#""nemesis" info start-kill null"#,
+        "0 invoke cas [1,2]",
+        "0 ok cas [1,2]",
+        "1 invoke read null",
+        "1 ok read 1",
+    ]);
+    assert!(text.contains("client 1: read → 1\n") && text.contains("register at 2\n"), "{text}");
+    assert!(text.contains("The lines of these invocations: 4, 6\n"), "{text}");
+}
+
+#[test]
+fn history_without_responses_is_inconclusive() {
+    assert_eq!(check(&[]).0, Some(4));
+    assert_eq!(check(&["0 invoke write 1"]).0, Some(4));
+}
+
+#[test]
+fn malformed_history_is_rejected_with_its_line() {
+    for (second, expected) in [
+        ("{:process 0, :type :ok}", "line 2: key must be a string"),
+        ("1 ok read 1", "line 2: process 1 has invoked no read"),
+        ("0 invoke write 2", "line 2: process 0 has not completed its write of line 1"),
+        ("0 ok read 1", "line 2: process 0 has not completed its write of line 1"),
+        ("0 done write 1", "line 2: unknown variant `done`"),
+        ("1 invoke cas 1", "line 2: the value of a cas must be"),
+        ("1 invoke append 1", "the model register lacks: append"),
+    ] {
+        let (code, text) = check(&["0 invoke write 1", second]);
+        assert!(code == Some(1) && text.contains(expected), "{second}: {text}");
+    }
+}
+
+#[test]
+fn histories_that_jepsen_recorded_get_their_known_verdicts() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(JEPSEN_HISTORIES);
+    let Ok(files) = fs::read_dir(&directory) else {
+        return eprintln!("skipped, because {} does not exist", directory.display());
+    };
+    let sandbox = Sandbox::empty();
+    for file in files {
+        let path = file.expect("a file").path().display().to_string();
+        let output = sandbox.run(&["test", "history", "--model", "register", &path]);
+        let expected = if path.ends_with("-invalid.jsonl") { 3 } else { 0 };
+        assert_eq!(output.status.code(), Some(expected), "{path}: {output:?}");
+    }
+}

@@ -1,0 +1,68 @@
+//! The model of one register with read, write and compare-and-set: `cas-register` in Jepsen's
+//! Knossos. Values are numbers, and the register holds 0 at first.
+
+use std::collections::BTreeSet;
+
+use crate::{Model, Operation, Outcome};
+
+/// The model. Its state is the value of the register.
+#[derive(Debug)]
+pub struct Register;
+
+/// An operation on the register.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Input {
+    /// Returns the value.
+    Read,
+    /// Sets the value.
+    Write(u64),
+    /// Sets the value to `new` if it is `expected`. One that has failed had no effect, so it is not
+    /// part of a history.
+    CompareAndSet {
+        /// The required value.
+        expected: u64,
+        /// The new value.
+        new: u64,
+    },
+}
+
+impl Model for Register {
+    type State = u64;
+    type Input = Input;
+    /// The value that a read has returned. Other operations return nothing.
+    type Output = Option<u64>;
+
+    fn step(value: &u64, input: &Input, output: Option<&Option<u64>>) -> Option<u64> {
+        match *input {
+            Input::Read => (output == Some(&Some(*value))).then_some(*value),
+            Input::Write(new) => Some(new),
+            Input::CompareAndSet { expected, new } => (*value == expected).then_some(new),
+        }
+    }
+
+    fn is_read(input: &Input, _: &Option<u64>) -> bool {
+        *input == Input::Read
+    }
+}
+
+/// Checks the history of a register. A violation is explained by the values that the register can
+/// have held.
+pub fn check(history: &[Operation<Input, Option<u64>>]) -> Outcome<Vec<u64>> {
+    let observed = history.iter().filter_map(|operation| match operation.input {
+        Input::Read => operation.response.and_then(|(_, value)| value),
+        Input::Write(_) => None,
+        Input::CompareAndSet { expected, .. } => Some(expected),
+    });
+    let observed: BTreeSet<_> = observed.collect();
+    // An unknown write of a value that nothing observes cannot explain a response, so the search
+    // need not try it. It becomes an unknown read, which keeps the indexes.
+    let mut history = history.to_vec();
+    for operation in history.iter_mut().filter(|operation| operation.response.is_none()) {
+        if let Input::Write(new) | Input::CompareAndSet { new, .. } = operation.input
+            && !observed.contains(&new)
+        {
+            operation.input = Input::Read;
+        }
+    }
+    crate::check::<Register>(&history)
+}

@@ -1,0 +1,118 @@
+//! Compares the search with one that tries every order, on histories of a register.
+
+use linearizability::register::{self, Input};
+use linearizability::{Operation, Outcome};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+type History = Vec<Operation<Input, Option<u64>>>;
+
+/// Returns a linearizable history in which about `concurrency` operations overlap.
+fn history(
+    random: &mut StdRng,
+    length: u64,
+    concurrency: u64,
+    values: u64,
+    unknown: f64,
+) -> History {
+    let (mut history, mut value) = (History::new(), 0);
+    for instant in concurrency..concurrency + length {
+        let new = random.random_range(0..values);
+        let (input, output) = match random.random_range(0..3) {
+            0 => (Input::Read, Some(value)),
+            1 => (Input::Write(new), None),
+            _ => (Input::CompareAndSet { expected: value, new }, None),
+        };
+        let invoked = instant - random.random_range(0..concurrency);
+        let responded = instant + random.random_range(0..concurrency);
+        let response = (!random.random_bool(unknown)).then_some((responded, output));
+        if input != Input::Read && (response.is_some() || random.random()) {
+            value = new;
+        }
+        history.push(Operation { input, invoked, response });
+    }
+    history
+}
+
+fn has_valid_order(left: &History, value: u64) -> bool {
+    let Some(due) = left.iter().filter_map(|operation| Some(operation.response?.0)).min() else {
+        return true;
+    };
+    (0..left.len()).filter(|at| left[*at].invoked <= due).any(|at| {
+        let mut rest = left.clone();
+        let Operation { input, response, .. } = rest.remove(at);
+        match input {
+            Input::Read => {
+                response.is_some_and(|it| it.1 == Some(value)) && has_valid_order(&rest, value)
+            }
+            Input::Write(new) => has_valid_order(&rest, new),
+            Input::CompareAndSet { expected, new } => {
+                expected == value && has_valid_order(&rest, new)
+            }
+        }
+    })
+}
+
+#[test]
+fn short_histories_match_a_brute_force_search() {
+    let mut counts = [0; 2];
+    for seed in 0..20_000 {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let mut history = history(random, 1 + seed % 9, 1 + seed % 4, 3, 0.3);
+        for operation in &mut history {
+            if let Some((_, Some(value))) = &mut operation.response {
+                *value = (*value + random.random_range(0..2)) % 3;
+            }
+        }
+        let outcome = register::check(&history);
+        let expected = has_valid_order(&history, 0);
+        assert_ne!(outcome, Outcome::Inconclusive);
+        assert_eq!(matches!(outcome, Outcome::Linearizable { .. }), expected, "{history:#?}");
+        counts[usize::from(expected)] += 1;
+    }
+    assert!(counts.iter().all(|count| *count > 2_000), "{counts:?}");
+}
+
+#[test]
+fn unknown_write_takes_effect_only_once() {
+    let operation =
+        |at, input, output| Operation { input, invoked: at, response: Some((at, output)) };
+    let mut history = vec![
+        Operation { input: Input::Write(1), invoked: 0, response: None },
+        operation(1, Input::Write(2), None),
+        operation(2, Input::Read, Some(1)),
+        operation(3, Input::Write(2), None),
+    ];
+    assert_eq!(register::check(&history), Outcome::Linearizable { unknown_taken: 1 });
+    history.push(operation(4, Input::Read, Some(1)));
+    let violated = Outcome::Violated { operations: vec![2, 3, 4], explanation: vec![2] };
+    assert_eq!(register::check(&history), violated);
+}
+
+#[test]
+fn stale_read_is_found_in_a_long_history() {
+    for (values, unknown) in [(5, 0.0), (1 << 40, 0.02)] {
+        let mut history = history(&mut StdRng::seed_from_u64(1), 20_000, 5, values, unknown);
+        assert!(matches!(register::check(&history), Outcome::Linearizable { .. }));
+        let stale = history.iter().find_map(|it| it.response?.1.filter(|value| *value > 0));
+        let end = [(30_000, Input::Write(0), None), (30_001, Input::Read, stale)];
+        history.extend(end.map(|(at, input, output)| Operation {
+            input,
+            invoked: at,
+            response: Some((at, output)),
+        }));
+        let Outcome::Violated { operations, .. } = register::check(&history) else {
+            panic!("the stale read is not found");
+        };
+        assert_eq!(operations.last(), Some(&20_001));
+    }
+}
+
+#[test]
+fn search_that_gives_up_is_inconclusive() {
+    // Every subset of the concurrent writes is tried before the impossible read.
+    let operation = |input, output| Operation { input, invoked: 0, response: Some((1, output)) };
+    let mut history: History = (1..40).map(|value| operation(Input::Write(value), None)).collect();
+    history.push(operation(Input::Read, Some(99)));
+    assert_eq!(register::check(&history), Outcome::Inconclusive);
+}
