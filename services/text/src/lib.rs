@@ -11,7 +11,7 @@
 //! | `service/compat.rs`, `client/compat.rs` | the course document's services (`docs/origin.md`) |
 //! | `commands.rs` | `ensemble text …`, which is also the form in the console |
 //! | `checks.rs` | the guarantee, checked against the view that a running server reports |
-//! | `workload.rs` | the fault test `ensemble test text`, and its injected bugs |
+//! | `workload.rs` | the fault test `ensemble test text`: its clients and its checkers |
 //!
 //! The servers are stateless, so a client retries on the next one when a server fails. A new system
 //! needs no `compat.rs`.

@@ -36,7 +36,7 @@ pub static ROLES: &[&Role] = &[&SERVER];
 
 async fn serve(chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
-    let service = Service::default();
+    let service = Service::new(chassis.faults.network());
     let services = service.add_to(Services::default());
     chassis.serve_view(&settings.id, services, move || service.view()).await
 }

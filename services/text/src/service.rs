@@ -5,8 +5,8 @@ mod compat;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use chassis::Services;
 use chassis::server::status::invalid;
+use chassis::{Flow, NetworkFaults, Services};
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_server::{TextService, TextServiceServer};
 use serde::Serialize;
@@ -23,9 +23,10 @@ const MAX_REQUEST_BYTES: usize = 2 * MAX_TEXT_BYTES + 1024;
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The gRPC services of one server. Clones share the counters.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Service {
     view: Arc<Mutex<View>>,
+    network: NetworkFaults,
 }
 
 /// The state that a server reports to the console, the metrics and the checks.
@@ -40,6 +41,10 @@ pub(crate) struct View {
 }
 
 impl Service {
+    pub(crate) fn new(network: NetworkFaults) -> Self {
+        Self { view: Arc::default(), network }
+    }
+
     /// Adds `TextService` and the compat services to those that the chassis serves.
     pub(crate) fn add_to(&self, services: Services) -> Services {
         let text =
@@ -55,27 +60,40 @@ impl Service {
         self.view.lock().expect("no holder panics")
     }
 
-    /// Runs an operation, and counts the request and its outcome.
-    fn handle<T>(&self, operation: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
+    /// Runs an operation, and counts the request and its outcome. An injected fault of the network
+    /// holds back the request and the response.
+    async fn handle<T>(&self, operation: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
+        self.network.transmit(Flow::Incoming).await;
         self.lock_view().received += 1;
         let result = operation();
         match result {
             Ok(_) => self.lock_view().succeeded += 1,
             Err(_) => self.lock_view().rejected += 1,
         }
+        self.network.transmit(Flow::Outgoing).await;
         result
     }
 
-    fn reverse_text(&self, text: &str) -> Result<String, Status> {
-        self.handle(|| within_limit("text", text).map(operations::reverse))
+    async fn reverse_text(&self, text: &str) -> Result<String, Status> {
+        self.handle(|| within_limit("text", text).map(operations::reverse)).await
     }
 
     /// `field` is the name of the delimiter in the request, for the error message.
-    fn split_text(&self, text: &str, field: &str, delimiter: &str) -> Result<Vec<String>, Status> {
+    async fn split_text(
+        &self,
+        text: &str,
+        field: &str,
+        delimiter: &str,
+    ) -> Result<Vec<String>, Status> {
         self.handle(|| {
             within_limit(field, delimiter)?;
             within_limit("text", text).map(|text| operations::split(text, delimiter))
         })
+        .await
+    }
+
+    async fn test_number(&self, number: u64) -> Result<bool, Status> {
+        self.handle(|| Ok(operations::is_prime(number))).await
     }
 }
 
@@ -95,7 +113,7 @@ impl TextService for Service {
         &self,
         request: Request<pb::ReverseRequest>,
     ) -> Result<Response<pb::ReverseResponse>, Status> {
-        let text = self.reverse_text(&request.get_ref().text)?;
+        let text = self.reverse_text(&request.get_ref().text).await?;
         Ok(Response::new(pb::ReverseResponse { text }))
     }
 
@@ -104,7 +122,7 @@ impl TextService for Service {
         request: Request<pb::SplitRequest>,
     ) -> Result<Response<pb::SplitResponse>, Status> {
         let pb::SplitRequest { text, delimiter } = request.get_ref();
-        let parts = self.split_text(text, "delimiter", delimiter)?;
+        let parts = self.split_text(text, "delimiter", delimiter).await?;
         Ok(Response::new(pb::SplitResponse { parts }))
     }
 
@@ -113,10 +131,12 @@ impl TextService for Service {
         request: Request<Streaming<pb::IsPrimeRequest>>,
     ) -> Result<Response<Self::IsPrimeStream>, Status> {
         let service = self.clone();
-        let responses = request.into_inner().map(move |request| {
-            let number = request?.number;
-            let is_prime = service.handle(|| Ok(operations::is_prime(number)))?;
-            Ok(pb::IsPrimeResponse { number, is_prime })
+        let responses = request.into_inner().then(move |request| {
+            let service = service.clone();
+            async move {
+                let number = request?.number;
+                Ok(pb::IsPrimeResponse { number, is_prime: service.test_number(number).await? })
+            }
         });
         Ok(Response::new(Box::pin(responses)))
     }

@@ -9,7 +9,6 @@ use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{MAX_REQUEST_BYTES, ResponseStream, Service};
-use crate::operations;
 
 impl Service {
     pub(super) fn add_compat_to(&self, services: Services) -> Services {
@@ -26,7 +25,7 @@ impl Reverse for Service {
         &self,
         request: Request<compat::ReverseText>,
     ) -> Result<Response<compat::ReversedText>, Status> {
-        let message = self.reverse_text(&request.get_ref().text)?;
+        let message = self.reverse_text(&request.get_ref().text).await?;
         Ok(Response::new(compat::ReversedText { message }))
     }
 }
@@ -38,7 +37,7 @@ impl Split for Service {
         request: Request<compat::SplitText>,
     ) -> Result<Response<compat::SplitParts>, Status> {
         let compat::SplitText { text, delim } = request.get_ref();
-        let parts = self.split_text(text, "delim", delim)?;
+        let parts = self.split_text(text, "delim", delim).await?;
         Ok(Response::new(compat::SplitParts { number: parts.len() as i32, parts }))
     }
 }
@@ -52,12 +51,15 @@ impl Isprime for Service {
         request: Request<Streaming<compat::PrimeNumber>>,
     ) -> Result<Response<Self::isprimeStream>, Status> {
         let service = self.clone();
-        let responses = request.into_inner().map(move |request| {
-            let number = request?.num;
-            // No negative number is prime.
-            let is_prime = || Ok(u64::try_from(number).is_ok_and(operations::is_prime));
-            let verb = if service.handle(is_prime)? { "is" } else { "is not" };
-            Ok(compat::PrimeAnswer { text: format!("{number} {verb} prime") })
+        let responses = request.into_inner().then(move |request| {
+            let service = service.clone();
+            async move {
+                let number = request?.num;
+                // A negative number is not prime, like 0.
+                let is_prime = service.test_number(u64::try_from(number).unwrap_or(0)).await?;
+                let verb = if is_prime { "is" } else { "is not" };
+                Ok(compat::PrimeAnswer { text: format!("{number} {verb} prime") })
+            }
         });
         Ok(Response::new(Box::pin(responses)))
     }
