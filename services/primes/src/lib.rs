@@ -8,7 +8,7 @@
 //! | `role.rs` | the process `primes-server` and its settings |
 //! | `commands.rs` | `ensemble primes …`, which is also the form in the console |
 //! | `checks.rs` | the guarantee, checked against the view that the server reports |
-//! | `workload.rs` | the fault test `ensemble test primes`, and its injected bugs |
+//! | `workload.rs` | the fault test `ensemble test primes`: its clients and its checkers |
 
 mod checks;
 mod client;

@@ -52,7 +52,8 @@ async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
         chassis.listen_on_any_port().await?;
     }
     let address = address(&chassis.environment, |settings| settings.port)?;
-    let server = Server::new(settings.port, settings.workers, chassis.shutdown.clone());
+    let (network, shutdown) = (chassis.faults.network(), chassis.shutdown.clone());
+    let server = Server::new(settings.port, settings.workers, network, shutdown);
     let clients = server.clone();
     let work = chassis.listen_tcp(address, move |stream, _| clients.clone().serve(stream)).await?;
     let view = move || server.view();

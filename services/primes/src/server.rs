@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::Shutdown;
+use chassis::{Flow, NetworkFaults, Shutdown};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -45,14 +45,20 @@ pub(crate) struct View {
 pub(crate) struct Server {
     view: Arc<Mutex<View>>,
     workers: Arc<Semaphore>,
+    network: NetworkFaults,
     shutdown: Shutdown,
 }
 
 impl Server {
-    pub(crate) fn new(port: u16, workers: usize, shutdown: Shutdown) -> Self {
+    pub(crate) fn new(
+        port: u16,
+        workers: usize,
+        network: NetworkFaults,
+        shutdown: Shutdown,
+    ) -> Self {
         let view = View { port, workers, ..View::default() };
         let workers = Arc::new(Semaphore::new(workers));
-        Self { view: Arc::new(Mutex::new(view)), workers, shutdown }
+        Self { view: Arc::new(Mutex::new(view)), workers, network, shutdown }
     }
 
     pub(crate) fn view(&self) -> View {
@@ -89,6 +95,7 @@ impl Server {
             if received == 0 && input.is_empty() {
                 return Ok(());
             }
+            self.transmit(Flow::Incoming).await?;
             let newline = input.iter().rposition(|&byte| byte == b'\n');
             sends_newlines |= newline.is_some();
             let complete_bytes = match newline {
@@ -101,11 +108,22 @@ impl Server {
                 responses += &self.handle(&String::from_utf8_lossy(line)).await;
                 responses += if line.ends_with(b"\n") { "\n" } else { "" };
             }
+            self.transmit(Flow::Outgoing).await?;
             stream.write_all(responses.as_bytes()).await?;
             responses.clear();
             input.drain(..complete_bytes);
             // The beginning of a line that is too long is enough to reject it.
             input.truncate(MAX_LINE_BYTES);
+        }
+    }
+
+    /// Waits while an injected fault holds back a message. Fails if the server stops meanwhile.
+    async fn transmit(&self, flow: Flow) -> io::Result<()> {
+        let stopping = async { self.shutdown.clone().requested().await };
+        tokio::select! {
+            biased;
+            () = self.network.transmit(flow) => Ok(()),
+            () = stopping => Err(io::ErrorKind::Interrupted.into()),
         }
     }
 
