@@ -10,7 +10,7 @@
 //! | `server.rs`, `role.rs` | the process `transfer-server`, its limits and settings |
 //! | `client.rs`, `addresses.rs`, `commands.rs` | `ensemble transfer …` |
 //! | `checks.rs`, `panel/` | its guarantees and its panel in the console |
-//! | `workload.rs` | the workload of `ensemble test transfer`, and its injected bugs |
+//! | `workload.rs` | the workload of `ensemble test transfer`, its checkers and injected bugs |
 
 mod addresses;
 mod checks;

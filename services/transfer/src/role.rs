@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use chassis::telemetry::view_metrics;
-use chassis::{Chassis, Environment, Role, Services, Settings as _};
+use chassis::{Chassis, Environment, Role, Services, Settings as _, Switch};
 
 use crate::partial::ResumeLimit;
 use crate::server::{COUNTERS, Limits, Server};
@@ -99,7 +99,10 @@ async fn serve(chassis: Chassis) -> anyhow::Result<()> {
         },
     };
     let directory = Path::new(&settings.directory);
-    let server = Server::new(socket, key, directory, limits, chassis.events.clone())?;
+    let mut server = Server::new(socket, key, directory, limits, chassis.events.clone())?;
+    if chassis.common.faults == Switch::On {
+        server.apply_faults(chassis.faults.network());
+    }
     let (handle, mut shutdown) = (server.handle(), chassis.shutdown.clone());
     view_metrics(&chassis.telemetry.meter(), &[], &COUNTERS)(handle.clone());
     let view = handle.clone();

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::Events;
 use chassis::telemetry::Metric;
+use chassis::{Events, NetworkFaults};
 use command::bytes::escape;
 use serde::Serialize;
 use transfer_protocol::{self as protocol, Notification, Request};
@@ -21,6 +21,7 @@ use crate::connection::{Connection, Content};
 use crate::endpoint::{Endpoint, Waker};
 use crate::files::RootDirectory;
 use crate::partial::{ResumeLimit, trim};
+use crate::socket::Faults;
 use crate::wire::{self, Side};
 
 /// How often observers see progress, and the disk is checked.
@@ -166,6 +167,11 @@ impl Server {
             listing: None,
             handle,
         })
+    }
+
+    /// Passes every datagram through the injected faults.
+    pub(crate) fn apply_faults(&mut self, network: NetworkFaults) {
+        self.endpoint.shared.socket.faults = Some(Faults::new(move |flow| network.datagram(flow)));
     }
 
     pub(crate) fn handle(&self) -> Handle {

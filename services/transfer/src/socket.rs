@@ -1,12 +1,17 @@
 //! A UDP socket that sends and receives many datagrams with one call (`quinn-udp`).
 
+mod faults;
+
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use chassis::Flow;
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_size};
+
+pub(crate) use self::faults::Faults;
 
 /// The maximum size of a datagram, and of all datagrams that one call sends.
 pub(crate) const MAX_UDP_PAYLOAD: usize = 65_507;
@@ -39,6 +44,8 @@ pub(crate) struct Socket {
     /// call.
     state: Option<UdpSocketState>,
     pub(crate) received: Vec<Received>,
+    /// `None` unless the process accepts injected faults.
+    pub(crate) faults: Option<Faults>,
 }
 
 impl Socket {
@@ -50,11 +57,27 @@ impl Socket {
         let _ = set_socket_send_buffer_size(&socket, SOCKET_BUFFER);
         let peer = Peer { address: socket.local_addr()?, local: None };
         let empty = || Received { peer, bytes: vec![0; 1 << 16], length: 0, stride: 1 };
-        Ok(Self { socket, state, received: std::iter::repeat_with(empty).take(BUFFERS).collect() })
+        let received = std::iter::repeat_with(empty).take(BUFFERS).collect();
+        Ok(Self { socket, state, received, faults: None })
     }
 
     /// Sends datagrams of `stride` bytes each; the last may be shorter. They may be lost.
-    pub(crate) fn send(&mut self, peer: Peer, mut datagrams: &[u8], stride: usize) {
+    pub(crate) fn send(&mut self, peer: Peer, datagrams: &[u8], stride: usize) {
+        // The datagrams between two that a fault hits are still sent with one call.
+        let mut from = 0;
+        if let Some(mut faults) = self.faults.take() {
+            for (start, datagram) in (0..).step_by(stride).zip(datagrams.chunks(stride)) {
+                if !faults.passes(Flow::Outgoing, peer, datagram) {
+                    self.send_now(peer, &datagrams[from..start], stride);
+                    from = start + datagram.len();
+                }
+            }
+            self.faults = Some(faults);
+        }
+        self.send_now(peer, &datagrams[from..], stride);
+    }
+
+    fn send_now(&mut self, peer: Peer, mut datagrams: &[u8], stride: usize) {
         let Some(state) = &self.state else {
             for datagram in datagrams.chunks(stride) {
                 // The protocol notices a loss.
@@ -94,8 +117,34 @@ impl Socket {
         }
     }
 
-    /// Fills the first entries of `received` with what has arrived, and returns their number.
+    /// Fills the first entries of `received` with what has arrived, and returns their number. It
+    /// also sends the delayed datagrams that are due.
     pub(crate) fn receive(&mut self) -> io::Result<usize> {
+        let count = self.receive_now()?;
+        while let Some((peer, datagram)) = self.faults.as_mut().and_then(|it| it.outgoing.pop_due())
+        {
+            self.send_now(peer, &datagram, datagram.len());
+        }
+        let Some(faults) = &mut self.faults else { return Ok(count) };
+        self.received[..count].iter_mut().for_each(|buffer| faults.filter(buffer));
+        // Delayed datagrams take the buffers that are empty.
+        let mut filled = count;
+        for (index, buffer) in self.received.iter_mut().enumerate() {
+            if (count <= index || buffer.length == 0)
+                && let Some((peer, datagram)) = faults.incoming.pop_due()
+            {
+                buffer.bytes[..datagram.len()].copy_from_slice(&datagram);
+                (buffer.peer, buffer.length, buffer.stride) =
+                    (peer, datagram.len(), datagram.len());
+                filled = filled.max(index + 1);
+            } else if count <= index {
+                break;
+            }
+        }
+        Ok(filled)
+    }
+
+    fn receive_now(&mut self) -> io::Result<usize> {
         let mut meta = [RecvMeta::default(); BUFFERS];
         let buffers = self.received.iter_mut().map(|it| IoSliceMut::new(&mut it.bytes));
         let mut buffers = buffers.collect::<Vec<_>>();
@@ -121,8 +170,10 @@ impl Socket {
         Ok(count)
     }
 
-    /// Waits until something arrives at this socket or at `wake`.
+    /// Waits until something arrives at this socket or at `wake`, or a delayed datagram is due.
     pub(crate) fn wait_for_input(&self, timeout: Duration, wake: &UdpSocket) -> io::Result<()> {
+        let due = self.faults.as_ref().and_then(Faults::next_due);
+        let timeout = due.map_or(timeout, |due| due.min(timeout));
         if self.wait(PollFlags::IN, timeout, Some(wake))? {
             // A second wake-up only makes the next wait return early.
             let _ = wake.recv(&mut [0]);

@@ -1,84 +1,74 @@
-//! The bugs that `ensemble test transfer --bug NAME` injects in a model of the server.
+//! The bugs that `ensemble test transfer --bug NAME` injects into the protocol in the simulator.
 
-use std::collections::BTreeMap;
+use fault_test::{InjectedBug, Mutation, simulate};
+use protocol::{Effect, Input, NodeId};
+use transfer_protocol::{Message, Packet};
 
-use fault_test::{InjectedBug, Run, simulate_service};
-use rand::Rng as _;
-use rand::rngs::StdRng;
-use serde_json::{Value, json};
-
-use super::MISSING;
+use super::checkers::hash;
+use super::simulated::{Datagram, Node, NodeTimer, OneFile};
 
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
-        name: "persist-after-send",
-        about: "The server confirms a file before it is on disk",
-        run: |seed| run(seed, Some(Rule::PersistFirst)),
+        name: "acknowledge-early",
+        about: "The server acknowledges a file before it has synced and renamed it",
+        run: |seed| {
+            let (effects, cause) = (acknowledge_early, describe_early_acknowledgement);
+            simulate::<OneFile>(seed, Mutation { effects, cause, ..Mutation::default() })
+        },
     },
     InjectedBug {
         name: "ignore-hash",
-        about: "A file is stored as soon as all bytes have arrived, without a check of its hash",
-        run: |seed| run(seed, Some(Rule::CompareHashes)),
-    },
-    InjectedBug {
-        name: "name-first",
-        about: "A file has its final name while its bytes are still arriving",
-        run: |seed| run(seed, Some(Rule::NameLast)),
+        about: "The server stores a file without comparing its hash with that of the client",
+        run: |seed| {
+            let (input, cause) = (ignore_hash, describe_ignored_hash);
+            simulate::<OneFile>(seed, Mutation { input, cause, ..Mutation::default() })
+        },
     },
 ];
 
-/// A rule that keeps files safe, described by the fault against which it protects.
-#[derive(Clone, Copy, PartialEq)]
-enum Rule {
-    /// The server crashes after it has confirmed a file.
-    PersistFirst,
-    /// Some bytes arrive damaged.
-    CompareHashes,
-    /// The server crashes while a file arrives.
-    NameLast,
-}
-
-fn hash(random: &mut StdRng) -> Value {
-    format!("{:016x}", random.random::<u64>()).into()
-}
-
-/// Returns a random request. There are few files, so that clients use the same one.
-fn request(random: &mut StdRng) -> (&'static str, Value) {
-    let file = format!("f{}", random.random_range(1..=2));
-    match random.random() {
-        true => ("put", json!({ "file": file, "hash": hash(random) })),
-        false => ("get", json!({ "file": file })),
+/// Sends `Stored` instead of the empty `Ack`, which only says that `Fin` has arrived.
+fn acknowledge_early(node: &Node, mut effects: Vec<Effect<Node>>) -> Vec<Effect<Node>> {
+    for effect in &mut effects {
+        if let Effect::Send(_, Datagram { packet, .. }) = effect
+            && packet.message == (Message::Ack { ranges: Vec::new() })
+            && node.pending_upload(packet.id).is_some_and(|upload| upload.lost_bytes == 0)
+        {
+            packet.message = Message::Stored;
+        }
     }
+    effects
 }
 
-/// Runs a server with random faults that follows all rules except `broken`.
-fn run(seed: u64, broken: Option<Rule>) -> Run {
-    // The hash of each file on the disk.
-    let mut files = BTreeMap::<String, Value>::new();
-    simulate_service(seed, request, move |random, inputs| {
-        let serve = |input: &Value| {
-            let (file, sent) = (input["file"].to_string(), input["hash"].clone());
-            if sent.is_null() {
-                return Some(files.get(&file).cloned().unwrap_or_else(|| MISSING.into()));
-            }
-            let fault = match random.random_range(0..20) {
-                0 => Some(Rule::PersistFirst),
-                1 => Some(Rule::CompareHashes),
-                2 => Some(Rule::NameLast),
-                _ => None,
-            };
-            let (stored, response) = match fault {
-                None => (Some(sent.clone()), Some(sent)),
-                // The client learns that nothing is stored.
-                Some(_) if fault != broken => (None, None),
-                Some(Rule::PersistFirst) => (None, Some(sent)),
-                Some(Rule::CompareHashes) => (Some(hash(random)), Some(sent)),
-                Some(Rule::NameLast) => (Some(hash(random)), None),
-            };
-            files.extend(stored.map(|hash| (file, hash)));
-            response
-        };
-        inputs.iter().map(serve).collect()
+fn describe_early_acknowledgement(
+    me: NodeId,
+    node: &Node,
+    effects: &[Effect<Node>],
+) -> Option<String> {
+    effects.iter().find_map(|effect| {
+        let Effect::Send(_, Datagram { packet, .. }) = effect else { return None };
+        let upload =
+            node.pending_upload(packet.id).filter(|_| packet.message == Message::Stored)?;
+        let hash = hash(&upload.content);
+        Some(format!("{me} acknowledges file 1 with the hash {hash}, which it has not stored yet"))
+    })
+}
+
+/// Replaces the hash in `Fin` by that of the received bytes, so that the two are always equal.
+fn ignore_hash(node: &Node, mut input: Input<Node>) -> Option<Input<Node>> {
+    if let Input::Message(_, Datagram { packet: Packet { id, message }, .. }) = &mut input
+        && let (Message::Fin { hash: Some(sent) }, Some(upload)) =
+            (message, node.pending_upload(*id))
+    {
+        *sent = hash(&upload.content);
+    }
+    Some(input)
+}
+
+fn describe_ignored_hash(me: NodeId, node: &Node, effects: &[Effect<Node>]) -> Option<String> {
+    effects.iter().find_map(|effect| {
+        let Effect::Arm(NodeTimer::Store(id), _) = effect else { return None };
+        let lost = node.pending_upload(*id).filter(|upload| upload.lost_bytes > 0)?.lost_bytes;
+        Some(format!("{me} accepts file 1, although its first {lost} bytes were lost in the crash"))
     })
 }
 
@@ -87,7 +77,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checker_finds_every_injected_bug_and_nothing_else() {
-        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| run(seed, None));
+    fn checkers_find_every_injected_bug_and_nothing_else() {
+        let correct = |seed| simulate::<OneFile>(seed, Mutation::default());
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, correct);
     }
 }
