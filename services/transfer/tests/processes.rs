@@ -366,7 +366,7 @@ async fn handshakes_alone_take_neither_disk_nor_sessions() {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
         let start = format!("s|0|{number}|{size}");
         for _ in 0..2 {
-            assert_eq!(exchange(&socket, server.address(), start.as_bytes()), "a|1|1200");
+            assert_eq!(exchange(&socket, server.address(), start.as_bytes()), "a|1|1187");
         }
     }
     assert_eq!(fs::read_dir(server.path("")).expect("readable").count(), 0);

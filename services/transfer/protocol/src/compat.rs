@@ -26,6 +26,9 @@ const MAX_RETRIES: u32 = 5;
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a finished transfer is kept.
 pub(crate) const LINGER: Duration = Duration::from_secs(1);
+/// The buffer size that our server announces. The number is unusual, so that our client recognises
+/// our server, and does not fall back to stop-and-wait only because its `ClientHello`s were lost.
+pub(crate) const NATIVE_BUFFER: u64 = 1_187;
 
 /// The delimiter between two fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -278,7 +281,7 @@ impl Receiver {
     }
 
     pub(crate) fn start(&self, output: &mut Output<'_>) {
-        let buffer = Some(self.pacer.max_datagram_size());
+        let buffer = Some(self.pacer.max_datagram_size().min(NATIVE_BUFFER));
         if 0 < self.size || self.is_stored {
             output.send_compat(Message::Ack {
                 next: self.first,

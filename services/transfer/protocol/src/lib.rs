@@ -397,6 +397,9 @@ impl Transfer {
             return;
         };
         let compat::Message::Ack { next: 1, buffer, delimiter } = ack else { return };
+        if buffer == Some(compat::NATIVE_BUFFER) {
+            return;
+        }
         if *resume {
             let reason = "a legacy server cannot resume: leave out --resume";
             return output.out.notify(Notification::Failed(reason.to_owned()));

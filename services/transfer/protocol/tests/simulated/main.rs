@@ -90,6 +90,16 @@ fn files_arrive_intact_by_stop_and_wait() {
 }
 
 #[test]
+fn lost_hellos_do_not_make_our_server_a_legacy_server() {
+    let setup = Setup { hellos_arrive_from: seconds(2.0), ..Setup::put(20_000) };
+    let mut simulator = simulate(1, &setup, &CLIENTS[..1]);
+    let mut steps = std::iter::from_fn(|| simulator.step_until(seconds(10.0)));
+    let first = steps.find(|step| step.node == CLIENTS[0] && !step.notifications.is_empty());
+    // The client resumes, which fails with a legacy server.
+    assert_eq!(first.expect("the transfer ends").notifications[0], Notification::Done);
+}
+
+#[test]
 fn datagrams_follow_the_mtu_of_the_path_in_both_directions() {
     // Each stage: its start in seconds, the path MTU, and the expected datagram size.
     let stages = [(0, 1_472, 1_452), (2, 1_252, 1_232), (6, 548, 512), (10, 1_392, 512)];

@@ -26,6 +26,8 @@ pub(crate) struct Setup {
     pub(crate) size: u64,
     /// Whether the server supports only stop-and-wait.
     pub(crate) is_legacy: bool,
+    /// All `ClientHello`s before this time are lost.
+    pub(crate) hellos_arrive_from: Duration,
     /// The rate of the bottleneck in bytes per second, and the size of its queue in bytes.
     pub(crate) bottleneck: Option<(f64, u64)>,
     /// Whether records of written bytes may be lost, as when the power fails.
@@ -41,10 +43,26 @@ impl Setup {
         let attributes = Attributes::default();
         let action = Action::Put { name: "a.txt".into(), size, attributes, resume: true };
         let (bottleneck, mtus, rate_limit) = (None, Vec::new(), None);
-        Self { action, size, is_legacy: false, bottleneck, loses_writes: false, mtus, rate_limit }
+        Self {
+            action,
+            size,
+            is_legacy: false,
+            hellos_arrive_from: Duration::ZERO,
+            bottleneck,
+            loses_writes: false,
+            mtus,
+            rate_limit,
+        }
+    }
+
+    fn may_fall_back(&self) -> bool {
+        self.is_legacy || !self.hellos_arrive_from.is_zero()
     }
 
     fn carries(&self, now: Duration, packet: &Packet) -> bool {
+        if matches!(packet.message, Message::ClientHello(_)) {
+            return self.hellos_arrive_from <= now;
+        }
         let Message::Data { chunk, .. } = packet.message else { return true };
         let mtu = self.mtus.iter().rfind(|(from, _)| *from <= now);
         mtu.is_none_or(|(_, mtu)| OVERHEAD + chunk.length <= *mtu)
@@ -157,7 +175,7 @@ impl Node {
             SERVER,
             self.last_id,
             client_hello,
-            self.setup.is_legacy,
+            self.setup.may_fall_back(),
             handshake_timeout,
         );
         let is_receiver = !matches!(self.setup.action, Action::Put { .. });
@@ -237,7 +255,14 @@ impl Node {
                     out.persist(DiskRecord::Record(client, record));
                 }
                 Effect::Send(_, packet) if !self.setup.carries(now, &packet) => (),
-                Effect::Send(to, packet) => {
+                Effect::Send(to, mut packet) => {
+                    if let Message::Compat(compat::Message::Ack { buffer: Some(buffer), .. }) =
+                        &mut packet.message
+                        && self.setup.is_legacy
+                    {
+                        // A client would recognise our server by its buffer size.
+                        *buffer = 1_200;
+                    }
                     let uses_bottleneck = self.setup.bottleneck.is_some() && self.id != SERVER;
                     let envelope = Envelope { to, from: self.id, packet };
                     out.send(if uses_bottleneck { BOTTLENECK } else { to }, envelope);
