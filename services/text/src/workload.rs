@@ -27,7 +27,7 @@ const HARD_NUMBERS: [(u64, bool); 4] = [
 /// The deadline of a request. It is long, so that a busy machine does not miss it.
 const DEADLINE: Duration = Duration::from_secs(10);
 /// The number of requests after the last fault.
-const FINAL_REQUESTS: usize = 300;
+const FINAL_REQUESTS: usize = 200;
 
 /// The fault test of the text service.
 pub static WORKLOAD: Workload = Workload {

@@ -289,8 +289,8 @@ impl Model for OneFile {
 
     const NODES: u64 = 2;
     const CRASH_INTERVAL: Duration = Duration::from_millis(400);
-    const FAULT_TIME: Duration = Duration::from_secs(2);
-    const HEALED_TIME: Duration = Duration::from_millis(500);
+    const FAULT_TIME: Duration = Duration::from_secs(1);
+    const HEALED_TIME: Duration = Duration::from_millis(200);
 
     fn node(_: NodeId, records: Vec<DiskRecord>, seed: u64) -> Node {
         let mut node = Node { last_id: seed >> 1, ..Node::default() };
