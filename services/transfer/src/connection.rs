@@ -220,8 +220,15 @@ impl Connection {
             datagram.resize(header + chunk.length as usize, 0);
             self.read_in_order(&mut datagram[header..], chunk.start)?;
         }
-        self.prepare_cipher(packet.id, shared);
-        let datagram = wire::seal(self.cipher.as_mut(), datagram);
+        let datagram = if matches!(packet.message, Message::ServerHello(_)) {
+            // It has the id of the handshake, and may respond to a late `ClientHello`. The cipher
+            // of the transfer must stay, or the client would reject its new counters as replays.
+            let cipher = |key: &String| Cipher::new(key, packet.id, shared.side);
+            wire::seal(shared.key.as_ref().map(cipher).as_mut(), datagram)
+        } else {
+            self.prepare_cipher(packet.id, shared);
+            wire::seal(self.cipher.as_mut(), datagram)
+        };
         shared.socket.send(self.peer, &datagram, datagram.len());
         Ok(())
     }

@@ -154,7 +154,10 @@ impl Cipher {
         let (header, content) = datagram.split_at_mut_checked(SEAL_HEADER)?;
         let opened =
             self.opening_key.open_in_place(nonce(counter), Aad::from(header), content).ok()?;
-        self.is_new(counter).then_some(opened)
+        // A server without state cannot continue its counter. A replayed reset is harmless, because
+        // the client abandons the connection id with the first one.
+        let is_reset = |packet: Packet| packet.message == Message::StatelessReset;
+        (self.is_new(counter) || decode(opened, 0).is_some_and(is_reset)).then_some(opened)
     }
 
     /// Records an authentic counter (RFC 4303, 3.4.3). Returns false if it is a replay, or older
@@ -201,6 +204,18 @@ mod tests {
         let ranges = vec![(4_000_000_000, 4_000_000_001); 16];
         let datagram = encode(&Packet { id: u64::MAX, message: Message::Ack { ranges } });
         assert!(datagram.len() + SEAL_OVERHEAD <= 512, "{}", datagram.len());
+    }
+
+    #[test]
+    fn stateless_reset_is_opened_although_its_counter_is_lower() {
+        let mut client = Cipher::new("a key", 7, Side::Client);
+        let mut is_opened = |counter, message| {
+            let mut server = Cipher { counter, ..Cipher::new("a key", 7, Side::Server) };
+            client.open(&mut seal(Some(&mut server), encode(&Packet { id: 7, message }))).is_some()
+        };
+        assert!(is_opened(1 << 40, Message::Stored));
+        assert!(!is_opened(1, Message::Stored));
+        assert!(is_opened(1, Message::StatelessReset));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The checkers of the fault test. They see only the hashes of what clients send and receive.
 //!
-//! A file is a regular register (Lamport, "On Interprocess Communication", 1986): a download returns
-//! the last acknowledged upload or a concurrent one. It is not linearizable, because a client that
-//! misses the acknowledgement sends the file again, and so may store it twice.
+//! A file is a regular register (Lamport, "On Interprocess Communication", 1986): a download
+//! returns the last acknowledged upload or a concurrent one. It is not linearizable, because a
+//! client that misses the acknowledgement sends the file again, and so may store it twice.
 
 use std::collections::BTreeMap;
 
