@@ -18,7 +18,7 @@
 //! | `role.rs` | the processes `broker`, `broker-prime` and `broker-gcd`, and their settings |
 //! | `commands.rs` | `ensemble broker …`, which is also the form in the console |
 //! | `checks.rs` | the guarantee, checked against the view that the broker reports |
-//! | `workload.rs` | the fault test `ensemble test broker`, and its injected bugs |
+//! | `workload.rs` | the fault test `ensemble test broker`: its clients, faults and checkers |
 
 mod checks;
 mod client;

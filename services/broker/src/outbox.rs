@@ -10,6 +10,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use chassis::{Flow, NetworkFaults};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
@@ -90,7 +91,11 @@ impl Outbox {
     }
 
     /// Writes messages until the peer is lost, or the outbox is closed and empty.
-    pub(crate) async fn write_to(&self, mut stream: OwnedWriteHalf) -> io::Result<()> {
+    pub(crate) async fn write_to(
+        &self,
+        mut stream: OwnedWriteHalf,
+        network: &NetworkFaults,
+    ) -> io::Result<()> {
         loop {
             let (batch, is_closed) = {
                 let mut pending = self.pending();
@@ -98,6 +103,7 @@ impl Outbox {
             };
             match batch {
                 Some(batch) => {
+                    network.transmit(Flow::Outgoing).await;
                     stream.write_all(&batch).await?;
                     self.0.progress.notify_one();
                 }

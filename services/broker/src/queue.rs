@@ -40,16 +40,6 @@ pub(crate) struct Limits {
     pub(crate) stall_timeout: Duration,
 }
 
-impl Limits {
-    /// Limits for simulations, which reach none of them by accident.
-    pub(crate) const SIMULATED: Self = Self {
-        max_message_bytes: 1 << 16,
-        max_queue_bytes: 1 << 20,
-        request_timeout: Duration::from_secs(30),
-        stall_timeout: Duration::from_secs(3),
-    };
-}
-
 /// The destination of a reply: the client that sent the request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ReturnAddress {
@@ -434,7 +424,12 @@ mod tests {
     use super::*;
 
     const START: Duration = Duration::ZERO;
-    const LIMITS: Limits = Limits::SIMULATED;
+    const LIMITS: Limits = Limits {
+        max_message_bytes: 1 << 16,
+        max_queue_bytes: 1 << 20,
+        request_timeout: Duration::from_secs(30),
+        stall_timeout: Duration::from_secs(3),
+    };
     const STALL: Duration = LIMITS.stall_timeout;
 
     fn client(peer: PeerId) -> ReturnAddress {

@@ -12,7 +12,7 @@ use crate::queue::Limits;
 use crate::router::Port;
 use crate::server::Broker;
 use crate::worker::{self, Endpoint, Handler, Worker};
-use crate::zmtp::MESSAGE_LIMIT;
+use crate::zmtp::{MESSAGE_LIMIT, Options};
 
 chassis::settings! {
     /// The settings of the broker.
@@ -62,6 +62,9 @@ chassis::settings! {
         host: String = "127.0.0.1",
         /// The name of this node in the console; `prime` or `gcd` when unset.
         id: Option<String> = "",
+        /// The worker sends a heartbeat when the broker has been silent for this time, and
+        /// reconnects after five without a reply, in milliseconds.
+        heartbeat_ms: u32 = "2000",
     }
 }
 
@@ -163,6 +166,12 @@ impl Settings {
 }
 
 impl WorkerSettings {
+    fn heartbeat_interval(&self) -> anyhow::Result<Duration> {
+        let ms = self.heartbeat_ms;
+        ensure!(ms >= 100, "BROKER_HEARTBEAT_MS={ms}: use at least 100");
+        Ok(Duration::from_millis(ms.into()))
+    }
+
     fn endpoint(&self) -> anyhow::Result<Endpoint> {
         let with_host = |name: &str, given: &str| {
             let is_port = given.parse::<u16>().is_ok();
@@ -187,13 +196,13 @@ fn resolve(host: &str, port: u16) -> anyhow::Result<SocketAddr> {
 fn worker_address(environment: &Environment, side_port: u16) -> anyhow::Result<SocketAddr> {
     let settings: WorkerSettings = environment.read()?;
     settings.endpoint()?;
+    settings.heartbeat_interval()?;
     resolve(&settings.host, settings.side_port.unwrap_or(side_port))
 }
 
 async fn broker(chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
-    let (events, shutdown) = (chassis.events.clone(), chassis.shutdown.clone());
-    let broker = Broker::new(settings.service_port, settings.limits()?, events, shutdown);
+    let broker = Broker::new(&chassis, settings.service_port, settings.limits()?);
     let mut tasks = JoinSet::new();
     for (port, number) in settings.ports() {
         let (address, broker) = (resolve(&settings.host, number)?, broker.clone());
@@ -214,7 +223,9 @@ async fn broker(chassis: Chassis) -> anyhow::Result<()> {
 
 async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow::Result<()> {
     let settings: WorkerSettings = chassis.environment.read()?;
-    let (worker, shutdown) = (Worker::new(handler), chassis.shutdown.clone());
+    let heartbeat_interval = settings.heartbeat_interval()?;
+    let options = Options { heartbeat_interval, network: chassis.faults.network() };
+    let (worker, shutdown) = (Worker::new(handler, options), chassis.shutdown.clone());
     let observed = worker.clone();
     let work = async {
         worker.run(&settings.endpoint()?, shutdown).await;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chassis::{Events, Shutdown};
+use chassis::{Chassis, NetworkFaults, Shutdown};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
@@ -31,12 +31,14 @@ pub(crate) struct Broker {
     limits: Limits,
     started: Instant,
     shutdown: Shutdown,
+    network: NetworkFaults,
 }
 
 impl Broker {
-    pub(crate) fn new(port: u16, limits: Limits, events: Events, shutdown: Shutdown) -> Self {
-        let router = Arc::new(Mutex::new(Router::new(port, limits, events)));
-        Self { router, limits, started: Instant::now(), shutdown }
+    pub(crate) fn new(chassis: &Chassis, port: u16, limits: Limits) -> Self {
+        let router = Arc::new(Mutex::new(Router::new(port, limits, chassis.events.clone())));
+        let (shutdown, network) = (chassis.shutdown.clone(), chassis.faults.network());
+        Self { router, limits, started: Instant::now(), shutdown, network }
     }
 
     fn router(&self) -> MutexGuard<'_, Router> {
@@ -70,13 +72,15 @@ impl Broker {
     async fn serve_connection(&self, port: Port, stream: TcpStream) -> io::Result<()> {
         let mut shutdown = self.shutdown.clone();
         let limit = self.limits.max_message_bytes;
+        let accepting =
+            zmtp::accept(stream, limit, |socket| port.socket(socket), self.network.clone());
         let (peer, input, output) = tokio::select! {
-            accepted = zmtp::accept(stream, limit, |socket| port.socket(socket)) => accepted?,
+            accepted = accepting => accepted?,
             () = shutdown.requested() => return Ok(()),
         };
         let outbox = Outbox::default();
         let id = self.router().join(self.started.elapsed(), port, peer.is("REP"), outbox.clone());
-        let mut writing = pin!(outbox.write_to(output));
+        let mut writing = pin!(outbox.write_to(output, &self.network));
         let result = tokio::select! {
             result = self.receive_from(port, id, input, &outbox) => result,
             result = &mut writing => result,

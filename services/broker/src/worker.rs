@@ -14,7 +14,7 @@ use num_prime::PrimalityTestConfig;
 use serde::Serialize;
 use tokio::sync::watch;
 
-use crate::zmtp::{Connection, error_of, split_envelope};
+use crate::zmtp::{Connection, Options, error_of, split_envelope};
 
 /// The maximum number of digits, so that no request takes long.
 pub(crate) const MAX_DIGITS: usize = 1000;
@@ -98,14 +98,15 @@ pub(crate) struct View {
 #[derive(Clone, Debug)]
 pub(crate) struct Worker {
     handler: &'static Handler,
+    options: Options,
     view: Arc<Mutex<View>>,
     /// Mirrors `is_connected` of the view.
     pub(crate) is_ready: watch::Sender<bool>,
 }
 
 impl Worker {
-    pub(crate) fn new(handler: &'static Handler) -> Self {
-        Self { handler, view: Arc::default(), is_ready: watch::Sender::default() }
+    pub(crate) fn new(handler: &'static Handler, options: Options) -> Self {
+        Self { handler, options, view: Arc::default(), is_ready: watch::Sender::default() }
     }
 
     pub(crate) fn view(&self) -> View {
@@ -147,7 +148,7 @@ impl Worker {
     }
 
     async fn serve(&self, address: &str) -> io::Result<Infallible> {
-        let mut broker = Connection::open(address, "REP").await?;
+        let mut broker = Connection::open_with(address, "REP", self.options.clone()).await?;
         self.set_connected(true);
         loop {
             let (envelope, request) = split_envelope(broker.receive().await?, false);
@@ -156,8 +157,8 @@ impl Worker {
     }
 
     async fn serve_compat(&self, inputs: &str, outputs: &str) -> io::Result<Infallible> {
-        let mut outputs = Connection::open(outputs, "PUB").await?;
-        let mut inputs = Connection::open(inputs, "SUB").await?;
+        let mut outputs = Connection::open_with(outputs, "PUB", self.options.clone()).await?;
+        let mut inputs = Connection::open_with(inputs, "SUB", self.options.clone()).await?;
         inputs.subscribe(self.handler.service).await?;
         self.set_connected(true);
         loop {

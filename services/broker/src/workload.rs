@@ -1,119 +1,131 @@
-//! The fault test `ensemble test broker`: clients pipeline requests while faults are injected, and
-//! the checker compares every reply with the expected one.
+//! The fault test `ensemble test broker`: clients pipeline requests on the service port, and wait
+//! for each reply for as long as their connection lasts.
 
-mod bugs;
+mod checkers;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
-use fault_test::{
-    CheckResult, Client, Failure, History, NemesisConfig, PendingOperation, Workload,
-};
+use fault_test::{Client, Failure, NemesisConfig, PendingOperation, Timing, Workload};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
-use crate::worker::{GCD, IS_PRIME};
 use crate::zmtp::Connection;
 
-/// Numbers are below this bound, which makes repetitions rare.
-const NUMBER_LIMIT: u64 = 1 << 30;
+/// Numbers are below this bound, which makes repetitions rare and trial division fast.
+const NUMBER_LIMIT: u64 = 1 << 24;
 /// The maximum number of requests that a client has in flight.
-const REQUESTS_LIMIT: usize = 4;
+const REQUESTS_LIMIT: usize = 32;
 
 /// The fault test of the broker.
 pub static WORKLOAD: Workload = Workload {
     system: "broker",
-    about: "Clients send several `isprime` and `gcd` requests at once.",
+    about: "Clients pipeline `isprime` and `gcd` requests. Each must get one correct reply.",
     client: |client| Box::pin(run_client(client)),
     finish: None,
-    check: check_history,
-    limits: &[],
+    check: |history| vec![checkers::check_replies(history), checkers::check_no_loss(history)],
+    limits: &[
+        ("broker/correct-replies", "A request may be processed twice"),
+        (
+            "broker/no-lost-requests",
+            "A failed broker loses its requests. Without a worker, a request fails after \
+             BROKER_REQUEST_TIMEOUT_MS",
+        ),
+        ("broker/no-loss", "The counters begin again at 0 when the broker restarts"),
+    ],
     nemesis: NemesisConfig {
         max_faulty: |nodes| nodes,
-        is_target: |view| view["service_port"].is_u64(),
+        is_recovered,
+        // The longest timeout is that of a request.
+        timing: Timing::with_long_fault(Duration::from_secs(31)),
+        quick_timing: Timing {
+            settings: &[
+                ("BROKER_REQUEST_TIMEOUT_MS", "5000"),
+                ("BROKER_STALL_TIMEOUT_MS", "500"),
+                ("BROKER_HEARTBEAT_MS", "500"),
+            ],
+            ..Timing::with_long_fault(Duration::from_millis(5_500))
+        },
         ..NemesisConfig::of_processes("broker")
     },
-    bugs: bugs::BUGS,
+    bugs: &[],
 };
 
-/// Returns a random operation and its input.
-fn random_request(random: &mut StdRng) -> (&'static str, Value) {
+/// Whether all workers are connected, and the broker has a healthy one for each service.
+fn is_recovered(views: &[Value]) -> bool {
+    views.iter().all(|view| match view.get("workers") {
+        Some(workers) => {
+            let has_worker = |service| workers[service].as_u64().is_some_and(|count| count > 0);
+            has_worker("isprime") && has_worker("gcd") && view["stalled_workers"] == 0
+        }
+        None => view["is_connected"] == true,
+    })
+}
+
+/// Returns a random service and its arguments.
+fn random_request(random: &mut StdRng) -> (&'static str, Vec<u64>) {
     let mut number = || random.random_range(0..NUMBER_LIMIT);
-    match number() % 2 {
-        0 => ("isprime", json!({ "line": format!("isprime {}", number()) })),
-        _ => ("gcd", json!({ "line": format!("gcd {} {}", 12 * number(), 18 * number()) })),
+    match number() % 5 {
+        0 => ("isprime", vec![number() % 200]),
+        1 | 2 => ("isprime", vec![number()]),
+        _ => ("gcd", vec![12 * number(), 18 * number()]),
     }
-}
-
-fn line(input: &Value) -> &str {
-    input["line"].as_str().unwrap_or_default()
-}
-
-/// Returns the correct reply to a line.
-fn expected_reply(line: &str) -> String {
-    if line.starts_with(GCD.service) { GCD.reply(line) } else { IS_PRIME.reply(line) }
 }
 
 async fn run_client(mut client: Client) -> Result<(), Failure> {
     let addresses = client.other_addresses("broker", "service_port").await?;
-    let (mut connection, mut serial) = (None, 0_u64);
     while client.next().await {
-        let mut pending = BTreeMap::new();
-        for _ in 0..client.random.random_range(1..=REQUESTS_LIMIT) {
-            let (name, input) = random_request(&mut client.random);
-            let operation = client.begin(name, &input);
-            serial += 1;
-            let id = Bytes::copy_from_slice(&serial.to_be_bytes());
-            pending.insert(id, (line(&input).to_owned(), operation));
-        }
-        let exchange = async {
-            let broker = match &mut connection {
-                Some(broker) => broker,
-                None => connection.insert(Connection::open(&addresses[0], "DEALER").await?),
-            };
-            send_all(&client, broker, &mut pending).await
-        };
-        if !matches!(timeout(client.deadline(), exchange).await, Ok(Ok(()))) {
-            // Late replies are dropped with the connection.
-            connection = None;
+        match client.wait_for(Connection::open(&addresses[0], "DEALER")).await {
+            Some(Ok(mut broker)) => {
+                let mut pending = BTreeMap::new();
+                if let Err(error) = send_requests(&mut client, &mut broker, &mut pending).await {
+                    let reason = format!("{}: {error}", checkers::DISCONNECTED);
+                    pending.into_values().for_each(|operation| operation.unknown(&reason));
+                }
+            }
+            Some(Err(error)) => client.begin("connect", json!({})).failed(error),
+            None => (),
         }
     }
     Ok(())
 }
 
-/// Pipelines requests, and waits for all replies. The broker returns the id of a request in the
-/// envelope of its reply.
-async fn send_all(
-    client: &Client,
+/// Sends requests until the client has to stop, and waits for all replies. The broker returns the
+/// id of a request in the envelope of its reply.
+async fn send_requests(
+    client: &mut Client,
     broker: &mut Connection,
-    pending: &mut BTreeMap<Bytes, (String, PendingOperation)>,
+    pending: &mut BTreeMap<Bytes, PendingOperation>,
 ) -> io::Result<()> {
-    for (id, (line, _)) in &*pending {
-        broker.send(&[id.clone(), Bytes::new()], &[line.clone().into()]).await?;
-    }
-    while !pending.is_empty() {
-        let frames = broker.receive().await?;
-        let reply = frames.last().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
-        match frames.first().and_then(|id| pending.remove(id)) {
-            Some((_, operation)) if reply.starts_with("error: ") => operation.failed(reply),
-            Some((_, operation)) => operation.succeeded(reply),
-            None => client.begin("nothing", json!({})).succeeded(reply),
+    let (mut serial, mut is_running) = (0_u64, true);
+    while is_running || !pending.is_empty() {
+        tokio::select! {
+            biased;
+            frames = broker.receive() => {
+                let frames = frames?;
+                let reply = frames.last().map(|it| String::from_utf8_lossy(it)).unwrap_or_default();
+                match frames.first().and_then(|id| pending.remove(id)) {
+                    Some(operation) if reply.starts_with("error: ") => operation.failed(reply),
+                    Some(operation) => operation.succeeded(reply),
+                    None => client.begin("nothing", json!({})).succeeded(reply),
+                }
+            }
+            is_due = client.next(), if is_running && pending.len() < REQUESTS_LIMIT => {
+                is_running = is_due;
+                if is_due {
+                    let (service, numbers) = random_request(&mut client.random);
+                    let line = numbers.iter().fold(service.to_owned(), |a, b| format!("{a} {b}"));
+                    serial += 1;
+                    let id = Bytes::copy_from_slice(&serial.to_be_bytes());
+                    let operation = client.begin(service, json!({ "numbers": numbers }));
+                    pending.insert(id.clone(), operation);
+                    broker.send(&[id, Bytes::new()], &[line.into()]).await?;
+                }
+            }
         }
     }
     Ok(())
-}
-
-fn check_history(history: &History) -> Vec<CheckResult> {
-    let title = "Every reply is correct, and is the only one to its request";
-    vec![history.check_responses("broker/correct-replies", title, |input, reply| {
-        let line = line(input);
-        match expected_reply(line) {
-            _ if line.is_empty() => Err(format!("there is no request for the reply {reply}")),
-            expected if *reply == expected => Ok(()),
-            expected => Err(format!("the reply to {line} is {expected}, not {reply}")),
-        }
-    })]
 }

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use chassis::{Delivery, Flow, NetworkFaults};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -24,7 +25,7 @@ const COMMAND_LIMIT: usize = 64 << 10;
 const MIN_FRAME_BYTES: usize = size_of::<Bytes>();
 /// A peer must complete the handshake within this time.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A client sends a heartbeat (PING) when it has received nothing for this time.
+/// The default of [`Options::heartbeat_interval`].
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// A client disconnects after this many heartbeats without a reply.
 const HEARTBEAT_LIVENESS: u32 = 5;
@@ -259,6 +260,9 @@ pub(crate) struct Input {
     stream: OwnedReadHalf,
     bytes: BytesMut,
     decoder: Decoder,
+    network: NetworkFaults,
+    /// Whether an injected fault still holds back the bytes that were read last.
+    is_in_transit: bool,
 }
 
 impl Input {
@@ -267,10 +271,13 @@ impl Input {
         stream: TcpStream,
         limit: usize,
         handshake: &[u8],
+        network: NetworkFaults,
     ) -> io::Result<(Peer, Self, OwnedWriteHalf)> {
         stream.set_nodelay(true)?;
         let (stream, mut output) = stream.into_split();
-        let mut input = Self { stream, bytes: BytesMut::new(), decoder: Decoder::default() };
+        network.transmit(Flow::Outgoing).await;
+        let (bytes, decoder) = (BytesMut::new(), Decoder::default());
+        let mut input = Self { stream, bytes, decoder, network, is_in_transit: false };
         output.write_all(handshake).await?;
         let peer = input.read_handshake().await?;
         input.decoder.limit = limit + ENVELOPE_BYTES;
@@ -280,21 +287,32 @@ impl Input {
     /// Waits for the next message or command.
     pub(crate) async fn receive(&mut self) -> io::Result<Received> {
         loop {
-            if let Some(received) = self.decoder.next(&mut self.bytes)? {
+            if let Some(received) = self.decode()? {
                 return Ok(received);
             }
             self.read().await?;
         }
     }
 
+    fn decode(&mut self) -> io::Result<Option<Received>> {
+        if self.is_in_transit { Ok(None) } else { self.decoder.next(&mut self.bytes) }
+    }
+
+    /// Waits for more bytes. Cancelling it loses none.
     async fn read(&mut self) -> io::Result<()> {
-        // Only a peer with long frames gets a large buffer.
-        let missing = self.decoder.partial.as_ref().map_or(0, |frame| frame.missing);
-        self.bytes.reserve(missing.clamp(4 << 10, 64 << 10));
-        match self.stream.read_buf(&mut self.bytes).await? {
-            0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the peer closed the connection")),
-            _ => Ok(()),
+        if !self.is_in_transit {
+            // Only a peer with long frames gets a large buffer.
+            let missing = self.decoder.partial.as_ref().map_or(0, |frame| frame.missing);
+            self.bytes.reserve(missing.clamp(4 << 10, 64 << 10));
+            if self.stream.read_buf(&mut self.bytes).await? == 0 {
+                let reason = "the peer closed the connection";
+                return Err(io::Error::new(ErrorKind::UnexpectedEof, reason));
+            }
+            self.is_in_transit = true;
         }
+        self.network.transmit(Flow::Incoming).await;
+        self.is_in_transit = false;
+        Ok(())
     }
 
     /// Waits for the 64-byte header and the READY command of the peer.
@@ -325,9 +343,10 @@ pub(crate) async fn accept(
     stream: TcpStream,
     limit: usize,
     socket: impl Fn(&[u8]) -> Option<&'static str>,
+    network: NetworkFaults,
 ) -> io::Result<(Peer, Input, OwnedWriteHalf)> {
     let accepting = async {
-        let (peer, input, mut output) = Input::open(stream, limit, &greeting()).await?;
+        let (peer, input, mut output) = Input::open(stream, limit, &greeting(), network).await?;
         let socket = socket(&peer.socket);
         let mut reply = Vec::new();
         match socket {
@@ -341,6 +360,14 @@ pub(crate) async fn accept(
     timeout(HANDSHAKE_TIMEOUT, accepting).await?
 }
 
+/// The settings of a [`Connection`].
+#[derive(Clone, Debug)]
+pub(crate) struct Options {
+    /// A heartbeat (PING) is sent when nothing was received for this time.
+    pub(crate) heartbeat_interval: Duration,
+    pub(crate) network: NetworkFaults,
+}
+
 /// A connection to a server.
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -349,16 +376,33 @@ pub(crate) struct Connection {
     output: OwnedWriteHalf,
     /// A message that arrived during [`Connection::subscribe`].
     buffered: Option<Vec<Bytes>>,
+    heartbeat_interval: Duration,
 }
 
 impl Connection {
     /// Connects with a socket of this type, such as `REQ`.
     pub(crate) async fn open(address: &str, socket: &str) -> io::Result<Self> {
+        let network = NetworkFaults::default();
+        Self::open_with(
+            address,
+            socket,
+            Options { heartbeat_interval: HEARTBEAT_INTERVAL, network },
+        )
+        .await
+    }
+
+    /// Like [`Connection::open`], with other settings than the default ones.
+    pub(crate) async fn open_with(
+        address: &str,
+        socket: &str,
+        Options { heartbeat_interval, network }: Options,
+    ) -> io::Result<Self> {
         let opening = async {
             let stream = TcpStream::connect(address).await?;
             let mut handshake = greeting().to_vec();
             write_ready(&mut handshake, socket);
-            let (peer, input, output) = Input::open(stream, MESSAGE_LIMIT, &handshake).await?;
+            let (peer, input, output) =
+                Input::open(stream, MESSAGE_LIMIT, &handshake, network).await?;
             let is_compatible = match socket {
                 "REQ" => peer.is("ROUTER") || peer.is("REP"),
                 "SUB" => peer.is("PUB") || peer.is("XPUB"),
@@ -369,7 +413,7 @@ impl Connection {
                 let peer_socket = String::from_utf8_lossy(&peer.socket);
                 return Err(violation(format!("a {peer_socket} socket does not serve {socket}")));
             }
-            Ok(Self { peer, input, output, buffered: None })
+            Ok(Self { peer, input, output, buffered: None, heartbeat_interval })
         };
         timeout(HANDSHAKE_TIMEOUT, opening).await?
     }
@@ -399,12 +443,12 @@ impl Connection {
     async fn next(&mut self) -> io::Result<Option<Vec<Bytes>>> {
         let mut heartbeats = 0;
         loop {
-            match self.input.decoder.next(&mut self.input.bytes)? {
+            match self.input.decode()? {
                 Some(Received::Message(frames)) => return Ok(Some(frames)),
                 Some(Received::Truncated(_)) => return Err(violation("a message is too long")),
                 Some(Received::Ping(context)) => self.output.write_all(&pong(&context)).await?,
                 Some(Received::Ready(_) | Received::Other) => return Ok(None),
-                None => match timeout(HEARTBEAT_INTERVAL, self.input.read()).await {
+                None => match timeout(self.heartbeat_interval, self.input.read()).await {
                     Ok(read) => heartbeats = read.map(|()| 0)?,
                     Err(_) if !self.peer.has_heartbeats => (),
                     Err(elapsed) if heartbeats == HEARTBEAT_LIVENESS => return Err(elapsed.into()),
@@ -415,6 +459,10 @@ impl Connection {
     }
 
     async fn ping(&mut self) -> io::Result<()> {
+        // Waiting for the end of a partition would keep the connection from timing out.
+        if self.input.network.datagram(Flow::Outgoing) == Delivery::Drop {
+            return Ok(());
+        }
         let mut bytes = Vec::new();
         // The TTL is zero: the server need not expect further heartbeats.
         write_command(&mut bytes, "PING", &[0, 0]);
@@ -423,6 +471,7 @@ impl Connection {
 
     /// Sends a message. Waits while the server applies backpressure.
     pub(crate) async fn send(&mut self, envelope: &[Bytes], body: &[Bytes]) -> io::Result<()> {
+        self.input.network.transmit(Flow::Outgoing).await;
         self.output.write_all(&encode(envelope, body)).await
     }
 }
