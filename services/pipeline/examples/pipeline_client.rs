@@ -14,7 +14,8 @@ use pipeline::client::Client;
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let addresses = ["127.0.0.1:50141".to_owned()];
-    let registry = Client(AnyNode::new(Connector::new(None), &addresses, Duration::from_secs(5))?);
+    let registry =
+        Client::new(AnyNode::new(Connector::new(None), &addresses, Duration::from_secs(5))?);
 
     for member in registry.members().await? {
         // Only the active master has an epoch.

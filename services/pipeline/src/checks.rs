@@ -9,14 +9,18 @@ use serde_json::Value;
 /// The checks of all guarantees.
 pub(crate) fn all() -> Box<dyn Checks> {
     let views = ViewChecks::new(&[
-        ("pipeline/squares", "Every result is the square of its number", is_square),
+        (
+            "pipeline/squares",
+            "The last result of each master is the square of its number",
+            is_square,
+        ),
         (
             "pipeline/outcomes",
-            "A running master loses no number: each has one result, reported or rejected",
+            "A master accounts for each number: it is in progress, reported or rejected",
             has_no_lost_numbers,
         ),
     ]);
-    let epochs = Verdict::new("pipeline/epochs", "Each epoch has one master");
+    let epochs = Verdict::new("pipeline/epochs", "No two masters are active in the same epoch");
     Box::new(PipelineChecks { views, epochs, masters: BTreeMap::new() })
 }
 

@@ -1,19 +1,26 @@
 //! Part 4, client and server by RPC: the typed client of the registry. All its requests are
 //! idempotent, so it retries them until the registry responds or the deadline passes.
 
+use std::time::Duration;
+
+use chassis::client::channel::Channel;
 use chassis::client::{AnyNode, CallError, request};
+use chassis::{Flow, NetworkFaults};
 use proto::ensemble::membership::v1 as membership;
 use proto::ensemble::membership::v1::membership_service_client::MembershipServiceClient;
 use proto::ensemble::pipeline::v1 as pipeline;
 use proto::ensemble::pipeline::v1::result_service_client::ResultServiceClient;
 use tokio_stream::{Stream, StreamExt as _};
-use tonic::Response;
+use tonic::{Code, Response, Status};
 
 use crate::{Member, Square};
 
 /// A client of the registry. Clones share the connection.
 #[derive(Clone, Debug)]
-pub struct Client(pub AnyNode);
+pub struct Client {
+    registry: AnyNode,
+    network: NetworkFaults,
+}
 
 /// The registration of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,13 +32,46 @@ pub struct Registration {
 }
 
 impl Client {
+    /// Creates a client of the registry at these addresses.
+    pub fn new(registry: AnyNode) -> Self {
+        Self { registry, network: NetworkFaults::default() }
+    }
+
+    /// Applies the injected faults of a process to the messages of this client.
+    pub(crate) fn with_faults(self, network: NetworkFaults) -> Self {
+        Self { network, ..self }
+    }
+
+    /// Sends a request until the registry responds or the deadline passes.
+    async fn call<A: Send, F: Future<Output = Result<Response<A>, Status>> + Send>(
+        &self,
+        send: impl Fn(Channel, Duration) -> F + Sync,
+    ) -> Result<A, CallError> {
+        let (send, network) = (&send, &self.network);
+        let response = self.registry.call(|channel, timeout| async move {
+            network.transmit(Flow::Outgoing).await;
+            let response = send(channel, timeout).await;
+            network.transmit(Flow::Incoming).await;
+            response
+        });
+        match response.await {
+            // The registry may notice the deadline first. It has not rejected the request then.
+            Err(CallError::Rejected(status))
+                if matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) =>
+            {
+                Err(CallError::Unreachable(status.message().to_owned()))
+            }
+            response => response,
+        }
+    }
+
     /// Adds a process that has started.
     ///
     /// # Errors
     ///
     /// The registry does not respond, or rejects the member.
     pub async fn register(&self, member: &Member) -> Result<Registration, CallError> {
-        let response = self.0.call(|channel, timeout| async move {
+        let response = self.call(|channel, timeout| async move {
             let message = membership::RegisterRequest { member: Some(member.clone().into()) };
             MembershipServiceClient::new(channel).register(request(message, timeout)).await
         });
@@ -41,7 +81,7 @@ impl Client {
 
     /// Sends a heartbeat.
     pub(crate) async fn renew(&self, id: &str, number: u64) -> Result<Registration, CallError> {
-        let response = self.0.call(|channel, timeout| async move {
+        let response = self.call(|channel, timeout| async move {
             let message = membership::RenewRequest { id: id.to_owned(), registration: number };
             MembershipServiceClient::new(channel).renew(request(message, timeout)).await
         });
@@ -50,7 +90,7 @@ impl Client {
 
     /// Removes a process that stops.
     pub(crate) async fn deregister(&self, id: &str, number: u64) -> Result<(), CallError> {
-        let response = self.0.call(|channel, timeout| async move {
+        let response = self.call(|channel, timeout| async move {
             let message = membership::DeregisterRequest { id: id.to_owned(), registration: number };
             MembershipServiceClient::new(channel).deregister(request(message, timeout)).await
         });
@@ -63,7 +103,7 @@ impl Client {
     ///
     /// The registry does not respond.
     pub async fn members(&self) -> Result<Vec<Member>, CallError> {
-        let response = self.0.call(|channel, timeout| async move {
+        let response = self.call(|channel, timeout| async move {
             let message = membership::ListRequest {};
             MembershipServiceClient::new(channel).list(request(message, timeout)).await
         });
@@ -76,7 +116,7 @@ impl Client {
     ///
     /// The registry does not respond, or another master is active.
     pub async fn report(&self, square: &Square) -> Result<(), CallError> {
-        let response = self.0.call(|channel, timeout| async move {
+        let response = self.call(|channel, timeout| async move {
             let message = pipeline::ReportRequest { square: Some(square.clone().into()) };
             ResultServiceClient::new(channel).report(request(message, timeout)).await
         });
@@ -89,7 +129,7 @@ impl Client {
     ///
     /// The registry does not respond.
     pub async fn results(&self) -> Result<Vec<Square>, CallError> {
-        let response = self.0.call(|channel, timeout| async move {
+        let response = self.call(|channel, timeout| async move {
             let message = pipeline::WatchRequest { after: 0, follow: false };
             let response =
                 ResultServiceClient::new(channel).watch(request(message, timeout)).await?;
@@ -103,7 +143,7 @@ impl Client {
         &self,
         after: u64,
     ) -> Result<impl Stream<Item = Vec<Square>> + Unpin + use<>, CallError> {
-        let response = self.0.call(|channel, _| async move {
+        let response = self.call(|channel, _| async move {
             let message = pipeline::WatchRequest { after, follow: true };
             ResultServiceClient::new(channel).watch(message).await
         });

@@ -77,7 +77,8 @@ impl Run for Pipeline {
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let registry = session.client("pipeline-registry", |addresses| {
-            AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)
+            AnyNode::new(session.connector().clone(), addresses, session.deadline())
+                .map(Client::new)
         })?;
         match self {
             Self::Receive { tls, trust, at } => {

@@ -59,13 +59,17 @@ pub(crate) struct Failover {
 impl Failover {
     /// Elects another active master if the current one has failed: the next one by id. Returns its
     /// id.
+    ///
+    /// Only a master with steady heartbeats can take over. If both had a gap, the registry itself
+    /// was probably paused or partitioned, and the active master gets time to send its next one.
     pub(crate) fn elect(&mut self, members: &Members) -> Option<&str> {
         let active = (self.active.id.as_str(), self.active.registration);
         if members.masters().any(|master| master == active) {
             return None;
         }
-        let next = members.masters().find(|(id, _)| *id > self.active.id.as_str());
-        let (id, registration) = next.or_else(|| members.masters().next())?;
+        let candidates = || members.masters().filter(|(id, _)| members.is_steady(id));
+        let next = candidates().find(|(id, _)| *id > self.active.id.as_str());
+        let (id, registration) = next.or_else(|| candidates().next())?;
         self.active = MasterId { id: id.to_owned(), registration };
         self.epoch += 1;
         Some(&self.active.id)
@@ -142,18 +146,42 @@ mod tests {
         assert_eq!((failover.epoch_of("a", first), failover.epoch_of("b", second)), (1, 0));
 
         let later = now + Duration::from_secs(3);
-        assert!(members.renew("b", second, later));
+        for seconds in 1..=3 {
+            assert!(members.renew("b", second, now + Duration::from_secs(seconds)));
+        }
         members.detect_failures(later);
         assert_eq!(failover.elect(&members), Some("b"));
         assert!(members.renew("a", first, later));
         members.detect_failures(later);
         assert_eq!(failover.elect(&members), None, "it comes back as a standby");
 
+        assert!(members.renew("a", first, later + Duration::from_secs(1)));
         let later = later + Duration::from_secs(2);
         assert!(members.renew("a", first, later));
         register(&mut members, "b", later);
         assert_eq!(failover.elect(&members), Some("a"), "b is another process now");
         assert_eq!((failover.epoch, failover.epoch_of("b", second)), (3, 0));
+    }
+
+    #[test]
+    fn pause_of_the_registry_replaces_only_a_master_that_stays_silent() {
+        for is_active_alive in [true, false] {
+            let (mut members, mut failover) = (Members::default(), Failover::default());
+            let start = Instant::now();
+            let [a, b] = ["a", "b"].map(|id| register(&mut members, id, start));
+            assert_eq!(failover.elect(&members), Some("a"));
+            for second in 10..14 {
+                let now = start + Duration::from_secs(second);
+                // The heartbeat of the standby arrives first.
+                members.renew("b", b, now);
+                members.detect_failures(now);
+                failover.elect(&members);
+                if is_active_alive {
+                    members.renew("a", a, now);
+                }
+            }
+            assert_eq!(failover.active(), if is_active_alive { "a" } else { "b" });
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use chassis::client::CallError;
 use chassis::telemetry::Telemetry;
-use chassis::{Chassis, Events, Shutdown, Traffic};
+use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, Traffic};
 use num_bigint::BigInt;
 use serde::Serialize;
 use tokio::io::AsyncWriteExt as _;
@@ -21,7 +21,7 @@ use crate::source::{read_number, receive};
 use crate::{IO_TIMEOUT, Member, Square, State};
 
 /// How long a worker may take before the next one gets the number.
-pub(crate) const WORKER_TIMEOUT: Duration = Duration::from_secs(2);
+const WORKER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before a retry, after all workers have failed to respond.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -46,7 +46,7 @@ pub(crate) async fn assign(
 }
 
 /// Sends a number to a worker, and returns its response unchecked.
-pub(crate) async fn request_square(
+async fn request_square(
     address: &str,
     number: &BigInt,
     deadline: Duration,
@@ -70,6 +70,7 @@ pub(crate) struct Master {
     rotation: usize,
     pub(crate) view: watch::Sender<View>,
     events: Events,
+    network: NetworkFaults,
     traffic: Traffic,
     telemetry: Arc<Telemetry>,
 }
@@ -99,6 +100,7 @@ impl Master {
             rotation: 0,
             view: watch::Sender::default(),
             events: chassis.events.clone(),
+            network: chassis.faults.network(),
             traffic: chassis.traffic.clone(),
             telemetry: chassis.telemetry.clone(),
         }
@@ -137,7 +139,7 @@ impl Master {
                         .publish(&format!("resumes after result {last_index}, in epoch {epoch}"));
                 }
             }
-            if is_active && let Some(number) = self.receive().await {
+            if is_active && let Some(number) = self.receive(epoch).await {
                 is_active = self.process(number, epoch, last_index + 1).await;
                 last_index += 1;
             }
@@ -146,10 +148,13 @@ impl Master {
         }
     }
 
-    /// Takes a number from the first source that sends one.
-    async fn receive(&mut self) -> Option<BigInt> {
-        for source in self.find("source").await {
-            match receive(&source.address, IO_TIMEOUT).await {
+    /// Takes a number from the first source that sends one. The registry must first confirm the
+    /// epoch, because a master that was replaced would lose the number.
+    async fn receive(&mut self, epoch: u64) -> Option<BigInt> {
+        self.members = self.registry.members().await.ok()?;
+        self.members.iter().find(|it| it.id == self.id && it.epoch == epoch)?;
+        for source in self.find("source") {
+            match self.exchange(receive(&source.address, IO_TIMEOUT)).await {
                 Ok(number) => {
                     self.traffic.to(&source.id).count();
                     self.view.send_modify(|view| view.received += 1);
@@ -193,24 +198,32 @@ impl Master {
     /// still gets later numbers, because only the registry decides which processes have failed.
     async fn square(&mut self, number: &BigInt) -> (String, BigInt) {
         loop {
-            for worker in self.find("worker").await {
+            for worker in self.find("worker") {
                 self.rotation += 1;
                 self.traffic.to(&worker.id).count();
-                match assign(&worker.address, number, WORKER_TIMEOUT).await {
+                match self.exchange(assign(&worker.address, number, WORKER_TIMEOUT)).await {
                     Ok(square) => return (worker.id, square),
                     Err(error) => warn!(worker.id, %error, "the next worker gets the number"),
                 }
             }
             sleep(RETRY_DELAY).await;
+            // While the registry does not respond, the last list is good enough.
+            if let Ok(members) = self.registry.members().await {
+                self.members = members;
+            }
         }
     }
 
+    /// Passes a request and its response through the injected faults of this process.
+    async fn exchange<A>(&self, exchange: impl Future<Output = A>) -> A {
+        self.network.transmit(Flow::Outgoing).await;
+        let response = exchange.await;
+        self.network.transmit(Flow::Incoming).await;
+        response
+    }
+
     /// The members of a role that have not failed. The list is rotated for round-robin selection.
-    async fn find(&mut self, role: &str) -> Vec<Member> {
-        // While the registry does not respond, the last list is good enough.
-        if let Ok(members) = self.registry.members().await {
-            self.members = members;
-        }
+    fn find(&self, role: &str) -> Vec<Member> {
         let matches = |member: &&Member| member.role == role && member.state != State::Failed;
         let mut found = self.members.iter().filter(matches).cloned().collect::<Vec<_>>();
         let rotation = self.rotation % found.len().max(1);

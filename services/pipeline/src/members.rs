@@ -72,6 +72,9 @@ struct Entry {
     /// The last heartbeat. After a restart of the registry every member gets its full TTL again.
     #[serde(skip, default = "Instant::now")]
     last_heartbeat: Instant,
+    /// When its heartbeats resumed after a gap, until they have been regular for half of its TTL.
+    #[serde(skip)]
+    resumed: Option<Instant>,
 }
 
 impl Members {
@@ -95,14 +98,24 @@ impl Members {
         }
         self.registrations += 1;
         let registration = self.registrations;
-        self.entries.insert(member.id.clone(), Entry { member, registration, last_heartbeat: now });
+        self.entries.insert(
+            member.id.clone(),
+            Entry { member, registration, last_heartbeat: now, resumed: None },
+        );
         Ok(registration)
     }
 
     /// Records a heartbeat. Returns false if the process must register again.
     pub(crate) fn renew(&mut self, id: &str, registration: u64, now: Instant) -> bool {
         let entry = self.entries.get_mut(id).filter(|entry| entry.registration == registration);
-        entry.map(|entry| entry.last_heartbeat = now).is_some()
+        let Some(entry) = entry else { return false };
+        let half_ttl = Duration::from_millis(entry.member.ttl_ms.into()) / 2;
+        entry.resumed = match now < entry.last_heartbeat + half_ttl {
+            true => entry.resumed.filter(|resumed| now < *resumed + half_ttl),
+            false => Some(now),
+        };
+        entry.last_heartbeat = now;
+        true
     }
 
     /// Records a heartbeat of a legacy node, which is identified by its address.
@@ -158,6 +171,12 @@ impl Members {
             member.role == "master" && member.state != State::Failed
         });
         masters.map(|entry| (entry.member.id.as_str(), entry.registration))
+    }
+
+    /// Whether the recent heartbeats of a member have arrived without a gap.
+    pub(crate) fn is_steady(&self, id: &str) -> bool {
+        let entry = self.entries.get(id);
+        entry.is_some_and(|it| it.member.state == State::Alive && it.resumed.is_none())
     }
 }
 

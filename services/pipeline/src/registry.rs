@@ -12,7 +12,7 @@ use std::{fs, io};
 
 use anyhow::Context as _;
 use chassis::disk::write_durably;
-use chassis::{Events, Shutdown};
+use chassis::{Events, Flow, NetworkFaults, Shutdown};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -52,6 +52,7 @@ pub(crate) struct Registry {
     /// Notifies watchers of changes.
     pub(crate) changes: watch::Sender<()>,
     pub(crate) shutdown: Shutdown,
+    pub(crate) network: NetworkFaults,
     events: Events,
 }
 
@@ -71,6 +72,7 @@ impl Registry {
         directory: &str,
         events: Events,
         shutdown: Shutdown,
+        network: NetworkFaults,
     ) -> anyhow::Result<Self> {
         fs::create_dir_all(directory)
             .with_context(|| format!("cannot create the directory {directory}"))?;
@@ -93,7 +95,15 @@ impl Registry {
         };
         let storage = Arc::new(Mutex::new(Storage { state, json: text }));
         let changes = watch::Sender::default();
-        Ok(Self { file: file.into(), _lock: lock.into(), storage, changes, shutdown, events })
+        Ok(Self {
+            file: file.into(),
+            _lock: lock.into(),
+            storage,
+            changes,
+            shutdown,
+            network,
+            events,
+        })
     }
 
     /// Changes the state, detects failures, and elects a master if none is active.
@@ -158,6 +168,7 @@ impl Registry {
 
     /// Serves a legacy node, which connects for each heartbeat.
     pub(crate) async fn serve_legacy_heartbeat(self, mut stream: TcpStream, from: SocketAddr) {
+        self.network.transmit(Flow::Incoming).await;
         let mut word = [0; HEARTBEAT.len()];
         let read = timeout(IO_TIMEOUT, stream.read_exact(&mut word)).await;
         if !matches!(read, Ok(Ok(_))) || word != HEARTBEAT {
@@ -191,10 +202,11 @@ mod tests {
     #[test]
     fn restarted_registry_keeps_its_state() {
         let directory = tempfile::tempdir().expect("a directory");
-        let open = || {
-            let path = directory.path().to_str().expect("UTF-8");
-            Registry::open(path, Events::default(), Shutdown::default()).expect("opened")
+        let path = directory.path().to_str().expect("UTF-8");
+        let try_open = || {
+            Registry::open(path, Events::default(), Shutdown::default(), NetworkFaults::default())
         };
+        let open = || try_open().expect("opened");
         let (id, role) = ("a".to_owned(), "master".to_owned());
         let master = Member { id, role, ttl_ms: 3_000, ..Member::default() };
         let registered = open().update(|state, now| state.members.register(master, now));
@@ -204,8 +216,8 @@ mod tests {
             open().update(|state, _| state.failover.report(square)).expect("written"),
             Ok(())
         );
-        let (registry, path) = (open(), directory.path().to_str().expect("UTF-8"));
-        assert!(Registry::open(path, Events::default(), Shutdown::default()).is_err(), "locked");
+        let registry = open();
+        assert!(try_open().is_err(), "locked");
         let view = registry.view();
         assert_eq!((view.epoch, &*view.active, view.reported), (1, "a", 1));
     }

@@ -167,8 +167,10 @@ fn member(
     );
     let ttl_ms = ttl_ms.unwrap_or(3000);
     ensure!((100..=86_400_000).contains(&ttl_ms), "PIPELINE_TTL_MS={ttl_ms}: use 100 to 86400000");
-    let client =
-        |address| AnyNode::new(chassis.connector.clone(), &[address], IO_TIMEOUT).map(Client);
+    let client = |address| {
+        let registry = AnyNode::new(chassis.connector.clone(), &[address], IO_TIMEOUT)?;
+        anyhow::Ok(Client::new(registry).with_faults(chassis.faults.network()))
+    };
     let id = id.unwrap_or_else(|| format!("{role}@{}", chassis.address));
     let member = Member { id, role: role.to_owned(), ttl_ms, ..Member::default() };
     Ok((member, registry.map(client).transpose()?))
@@ -181,7 +183,7 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     let address = tcp_address(&settings.address)?;
     let tls_address = tls_address(&settings.tls_address)?;
     member.address = settings.address;
-    let source = Source::new(address.port(), tls_address.port());
+    let source = Source::new(address.port(), tls_address.port(), chassis.faults.network());
     let sender = source.clone();
     let tcp = chassis.listen_tcp(address, move |stream, _| sender.clone().send(stream)).await?;
 
@@ -212,7 +214,7 @@ async fn worker(chassis: Chassis) -> anyhow::Result<()> {
         member(&chassis, "worker", settings.id, settings.registry, settings.ttl_ms)?;
     let address = tcp_address(&settings.address)?;
     member.address = settings.address;
-    let worker = Worker::new(address.port(), settings.max_digits);
+    let worker = Worker::new(address.port(), settings.max_digits, chassis.faults.network());
     let server = worker.clone();
     let work = chassis.listen_tcp(address, move |stream, _| server.clone().serve(stream)).await?;
     let (id, epoch) = (member.id.clone(), watch::Sender::default());
@@ -236,7 +238,8 @@ async fn master(chassis: Chassis) -> anyhow::Result<()> {
 
 async fn registry(chassis: Chassis) -> anyhow::Result<()> {
     let RegistrySettings { directory, address, .. } = chassis.environment.read()?;
-    let registry = Registry::open(&directory, chassis.events.clone(), chassis.shutdown.clone())?;
+    let (events, shutdown) = (chassis.events.clone(), chassis.shutdown.clone());
+    let registry = Registry::open(&directory, events, shutdown, chassis.faults.network())?;
     let (address, server) = (tcp_address(&address)?, registry.clone());
     let tcp = chassis.listen_tcp(address, move |stream, from| {
         server.clone().serve_legacy_heartbeat(stream, from)

@@ -3,8 +3,8 @@
 use std::pin::Pin;
 use std::time::Instant;
 
-use chassis::Services;
 use chassis::server::status::{exhausted, invalid};
+use chassis::{Flow, Services};
 use proto::ensemble::membership::v1::membership_service_server::{
     MembershipService, MembershipServiceServer,
 };
@@ -37,8 +37,15 @@ impl Registry {
             .with(results.max_decoding_message_size(MESSAGE_LIMIT))
     }
 
-    fn write<A>(&self, change: impl FnOnce(&mut RegistryState, Instant) -> A) -> Result<A, Status> {
-        self.update(change).map_err(|error| Status::unavailable(format!("{error:#}")))
+    /// Changes the state. Injected faults can hold back the request and the response.
+    async fn write<A>(
+        &self,
+        change: impl FnOnce(&mut RegistryState, Instant) -> A,
+    ) -> Result<A, Status> {
+        self.network.transmit(Flow::Incoming).await;
+        let result = self.update(change);
+        self.network.transmit(Flow::Outgoing).await;
+        result.map_err(|error| Status::unavailable(format!("{error:#}")))
     }
 
     fn members(&self) -> Vec<Member> {
@@ -70,7 +77,8 @@ impl MembershipService for Registry {
             return Err(invalid("member", "at most 2,048 bytes of role, address and labels"));
         }
         let id = member.id.clone();
-        let registration = self.write(|state, now| state.members.register(member.into(), now))?;
+        let registration =
+            self.write(|state, now| state.members.register(member.into(), now)).await?;
         let registration = registration.map_err(|error| match error {
             RegisterError::Full => exhausted("too many members", IO_TIMEOUT),
             RegisterError::IdInUse => Status::already_exists(format!(
@@ -86,7 +94,7 @@ impl MembershipService for Registry {
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
         let RenewRequest { id, registration } = request.into_inner();
-        if !self.write(|state, now| state.members.renew(&id, registration, now))? {
+        if !self.write(|state, now| state.members.renew(&id, registration, now)).await? {
             let reason = format!("{id} is not registered, or another process has its id: register");
             return Err(Status::not_found(reason));
         }
@@ -99,12 +107,15 @@ impl MembershipService for Registry {
         request: Request<DeregisterRequest>,
     ) -> Result<Response<DeregisterResponse>, Status> {
         let DeregisterRequest { id, registration } = request.into_inner();
-        self.write(|state, _| state.members.deregister(&id, registration))?;
+        self.write(|state, _| state.members.deregister(&id, registration)).await?;
         Ok(Response::new(DeregisterResponse {}))
     }
 
     async fn list(&self, _: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
-        Ok(Response::new(ListResponse { members: self.members() }))
+        self.network.transmit(Flow::Incoming).await;
+        let members = self.members();
+        self.network.transmit(Flow::Outgoing).await;
+        Ok(Response::new(ListResponse { members }))
     }
 }
 
@@ -117,7 +128,7 @@ impl ResultService for Registry {
         request: Request<pipeline::ReportRequest>,
     ) -> Result<Response<pipeline::ReportResponse>, Status> {
         let square = request.into_inner().square.unwrap_or_default().into();
-        let reported = self.write(|state, _| state.failover.report(square))?;
+        let reported = self.write(|state, _| state.failover.report(square)).await?;
         reported.map_err(Status::failed_precondition)?;
         Ok(Response::new(pipeline::ReportResponse {}))
     }
@@ -127,7 +138,8 @@ impl ResultService for Registry {
         request: Request<pipeline::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let pipeline::WatchRequest { mut after, follow } = request.into_inner();
-        let registry = self.clone();
+        self.network.transmit(Flow::Incoming).await;
+        let (registry, network) = (self.clone(), self.network.clone());
         // Responds now, and again after each change until shutdown.
         let responses = WatchStream::new(self.changes.subscribe()).map_while(move |()| {
             if registry.shutdown.is_requested() {
@@ -139,6 +151,13 @@ impl ResultService for Registry {
             });
             after = squares.last().map_or(after, |square| square.index);
             Some(Ok::<_, Status>(pipeline::WatchResponse { squares }))
+        });
+        let responses = responses.then(move |response| {
+            let network = network.clone();
+            async move {
+                network.transmit(Flow::Outgoing).await;
+                response
+            }
         });
         let responses: Self::WatchStream =
             if follow { Box::pin(responses) } else { Box::pin(responses.take(1)) };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use chassis::{Flow, NetworkFaults};
 use num_bigint::BigInt;
 use rustls::ServerConfig;
 use serde::Serialize;
@@ -22,7 +23,10 @@ pub(crate) const DIGITS_LIMIT: usize = 10_000;
 
 /// Sends numbers. Clones share their view.
 #[derive(Clone, Debug)]
-pub(crate) struct Source(watch::Sender<View>);
+pub(crate) struct Source {
+    view: watch::Sender<View>,
+    network: NetworkFaults,
+}
 
 /// The state that observers see.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -34,19 +38,21 @@ pub(crate) struct View {
 }
 
 impl Source {
-    pub(crate) fn new(port: u16, tls_port: u16) -> Self {
-        Self(watch::Sender::new(View { port, tls_port, ..View::default() }))
+    pub(crate) fn new(port: u16, tls_port: u16, network: NetworkFaults) -> Self {
+        Self { view: watch::Sender::new(View { port, tls_port, ..View::default() }), network }
     }
 
     /// Sends a number from 1 to 100 in decimal digits, and closes the connection.
     pub(crate) async fn send(self, mut stream: impl AsyncWrite + Unpin) {
         let number = 1 + chassis::seed() % 100;
         let sending = async {
+            self.network.transmit(Flow::Incoming).await;
+            self.network.transmit(Flow::Outgoing).await;
             stream.write_all(number.to_string().as_bytes()).await?;
             stream.shutdown().await
         };
         if let Ok(Ok(())) = timeout(IO_TIMEOUT, sending).await {
-            self.0.send_modify(|view| view.sent += 1);
+            self.view.send_modify(|view| view.sent += 1);
         }
     }
 
@@ -59,7 +65,7 @@ impl Source {
     }
 
     pub(crate) fn view(&self) -> View {
-        *self.0.borrow()
+        *self.view.borrow()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chassis::{Flow, NetworkFaults};
 use num_bigint::BigInt;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -22,7 +23,10 @@ const SEGMENT_BYTES: usize = 1024;
 
 /// Squares numbers. Clones share their view.
 #[derive(Clone, Debug)]
-pub(crate) struct Worker(watch::Sender<View>);
+pub(crate) struct Worker {
+    view: watch::Sender<View>,
+    network: NetworkFaults,
+}
 
 /// The state that observers see.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -36,22 +40,24 @@ pub(crate) struct View {
 }
 
 impl Worker {
-    pub(crate) fn new(port: u16, max_digits: usize) -> Self {
-        Self(watch::Sender::new(View { port, max_digits, ..View::default() }))
+    pub(crate) fn new(port: u16, max_digits: usize, network: NetworkFaults) -> Self {
+        Self { view: watch::Sender::new(View { port, max_digits, ..View::default() }), network }
     }
 
     /// Responds to one number with its square, and closes the connection.
     pub(crate) async fn serve(self, mut stream: TcpStream) {
+        self.network.transmit(Flow::Incoming).await;
         let square = match read_task(&mut stream, self.view().max_digits).await {
             // On another thread, so that a long number delays neither heartbeats nor other clients.
             Ok(task) => spawn_blocking(move || square(&task)).await.expect("it does not panic"),
             Err(error) => Err(error),
         };
-        self.0.send_modify(|view| match square {
+        self.view.send_modify(|view| match square {
             Ok(_) => view.squared += 1,
             Err(_) => view.rejected += 1,
         });
         let response = square.unwrap_or_else(|error| format!("{error}\n"));
+        self.network.transmit(Flow::Outgoing).await;
         let responding = async {
             stream.write_all(response.as_bytes()).await?;
             stream.shutdown().await?;
@@ -63,12 +69,12 @@ impl Worker {
     }
 
     pub(crate) fn view(&self) -> View {
-        *self.0.borrow()
+        *self.view.borrow()
     }
 }
 
 /// Returns the square of a number, or an error message for the client.
-pub(crate) fn square(task: &str) -> Result<String, String> {
+fn square(task: &str) -> Result<String, String> {
     match task.parse::<BigInt>() {
         Ok(number) => Ok((&number * &number).to_string()),
         Err(_) => {

@@ -79,7 +79,7 @@ impl Pipeline {
         let directory = tempfile::tempdir().expect("a directory");
         let registry = Node::start(REGISTRY, "registry", "", &directory);
         let client =
-            AnyNode::new(Connector::new(None), from_ref(&registry.side), DEADLINE).map(Client);
+            AnyNode::new(Connector::new(None), from_ref(&registry.side), DEADLINE).map(Client::new);
         Self { directory, registry, client: client.expect("an address") }
     }
 
