@@ -23,6 +23,8 @@ const STABLE_MS: u64 = 10_000;
 pub(crate) struct OverlayChecks {
     limits: ViewChecks,
     no_silent_omission: Verdict,
+    /// Only the console passes on responses. Without any, their guarantee is not listed.
+    has_responses: bool,
     /// The processes by name, without their addresses.
     processes: BTreeMap<String, Process>,
     /// When the role, team or neighbours of a process last changed.
@@ -41,6 +43,7 @@ impl Default for OverlayChecks {
                 "overlay/no-silent-omission",
                 "A response lists all missing processes, and is complete only if there are none",
             ),
+            has_responses: false,
             processes: BTreeMap::new(),
             changed_at: 0,
         }
@@ -50,7 +53,7 @@ impl Default for OverlayChecks {
 impl Checks for OverlayChecks {
     fn verdicts(&mut self) -> Vec<&mut Verdict> {
         let mut verdicts = self.limits.verdicts();
-        verdicts.push(&mut self.no_silent_omission);
+        verdicts.extend(self.has_responses.then_some(&mut self.no_silent_omission));
         verdicts
     }
 
@@ -76,6 +79,7 @@ impl Checks for OverlayChecks {
     }
 
     fn on_response(&mut self, time: Time, response: &Value) {
+        self.has_responses = true;
         // A request for one team does not reach the other.
         let is_for_all = response.get("team").is_none_or(|team| team == "both");
         let Ok(response) = Response::deserialize(response) else { return };

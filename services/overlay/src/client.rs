@@ -16,6 +16,8 @@ use tonic_types::StatusExt as _;
 
 /// Limits a response, in bytes.
 const RESPONSE_LIMIT: usize = 4 << 20;
+/// A process returns a partial result at the deadline, so a call must last slightly longer.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(200);
 
 pub use proto::compat::MetricsResponse as CompatMetrics;
 pub use proto::ensemble::overlay::v1::{GetMetricsResponse as Metrics, Operation, Team};
@@ -183,6 +185,18 @@ impl Client {
         team: Team,
         deadline: Duration,
     ) -> Result<Response, Error> {
+        self.forward_with_margin(payload, operation, team, deadline, RESPONSE_MARGIN).await
+    }
+
+    /// Like [`Self::forward`], and waits for the response until `margin` after the deadline.
+    pub(crate) async fn forward_with_margin(
+        &self,
+        payload: Vec<u8>,
+        operation: Operation,
+        team: Team,
+        deadline: Duration,
+        margin: Duration,
+    ) -> Result<Response, Error> {
         let message = pb::ForwardRequest {
             payload: payload.into(),
             hops: Vec::new(),
@@ -192,9 +206,7 @@ impl Client {
         };
         let payload = message.payload.clone();
         let mut request = Request::new(message);
-        // The process returns a partial result at its deadline, so the call must last
-        // slightly longer.
-        request.set_timeout(deadline + Duration::from_millis(200));
+        request.set_timeout(deadline + margin);
         match self.service.clone().forward(request).await {
             Ok(response) => Ok(Response::new(response.into_inner(), operation)),
             Err(status) if status.code() == Code::Unimplemented => {

@@ -25,12 +25,6 @@ fn count(bytes: &[u8]) -> WordCount {
     count
 }
 
-/// Returns lines, words and bytes like `wc`, without padding.
-pub fn count_text(bytes: &[u8]) -> String {
-    let count = count(bytes);
-    format!("{} {} {}", count.lines, count.words, count.bytes)
-}
-
 /// Returns the digest like `b3sum`.
 pub fn digest_text(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex().to_string()
