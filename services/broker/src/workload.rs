@@ -18,7 +18,7 @@ use crate::zmtp::Connection;
 /// Numbers are below this bound, which makes repetitions rare and trial division fast.
 const NUMBER_LIMIT: u64 = 1 << 24;
 /// The maximum number of requests that a client has in flight.
-const REQUESTS_LIMIT: usize = 32;
+const REQUESTS_LIMIT: usize = 16;
 
 /// The fault test of the broker.
 pub static WORKLOAD: Workload = Workload {
@@ -31,7 +31,7 @@ pub static WORKLOAD: Workload = Workload {
         ("broker/correct-replies", "A request may be processed twice"),
         (
             "broker/no-lost-requests",
-            "A failed broker loses its requests. Without a worker, a request fails after \
+            "A failed broker loses its requests. A request that waits too long fails after \
              BROKER_REQUEST_TIMEOUT_MS",
         ),
         ("broker/no-loss", "The counters begin again at 0 when the broker restarts"),

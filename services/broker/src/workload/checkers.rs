@@ -1,7 +1,7 @@
 //! The checkers of `ensemble test broker`. They compute the expected replies themselves, by trial
 //! division and Euclid's algorithm.
 
-use fault_test::{CheckResult, Fault, History, Operation, Outcome, Violation};
+use fault_test::{CheckResult, History, Operation, Outcome, Violation};
 use serde_json::Value;
 
 /// The beginning of the reason of a request whose connection has ended.
@@ -79,23 +79,28 @@ fn overtaking(history: &History, index: usize) -> Vec<usize> {
 }
 
 /// Whether a request was lost with a failed broker, or has waited for its whole timeout because of
-/// a fault.
+/// a fault or a slow worker.
 fn is_within_limit(history: &History, request: &Operation, reason: &str) -> bool {
     let mut faults = history.faults.iter().filter(|fault| {
         fault.began_us <= request.ended_us && request.began_us <= fault.recovered_us
     });
     if reason.starts_with(DISCONNECTED) {
-        return faults.any(|fault: &Fault| fault.nodes.iter().any(|node| node == "broker"));
+        return faults.any(|fault| fault.nodes.iter().any(|node| node == "broker"));
     }
     let timeout = reason.split_once("BROKER_REQUEST_TIMEOUT_MS=").map(|(_, rest)| rest);
     let timeout_ms = timeout.and_then(|rest| rest.split(';').next()?.parse::<u64>().ok());
     let waited_ms = (request.ended_us - request.began_us).div_ceil(1_000);
-    timeout_ms.is_some_and(|timeout_ms| timeout_ms <= waited_ms) && faults.next().is_some()
+    let Some(timeout_ms) = timeout_ms.filter(|timeout_ms| *timeout_ms <= waited_ms) else {
+        return false;
+    };
+    let recently = request.began_us.saturating_sub(timeout_ms * 1_000)..request.ended_us;
+    faults.next().is_some()
+        || history.succeeded(request.name).any(|(_, other, _)| recently.contains(&other.ended_us))
 }
 
 #[cfg(test)]
 mod tests {
-    use fault_test::{FaultKind, Verdict};
+    use fault_test::{Fault, FaultKind, Verdict};
     use serde_json::json;
 
     use super::*;
@@ -156,6 +161,16 @@ mod tests {
             let history = History { operations, faults: vec![fault] };
             assert_eq!(check_no_loss(&history).verdict(), verdict, "{history:?}");
         }
+    }
+
+    #[test]
+    fn request_may_time_out_behind_others_at_a_slow_worker() {
+        let operations = vec![
+            request(&[7], [1, 5], Outcome::Succeeded("7 is prime".into())),
+            request(&[7], [1, 6], Outcome::Failed(TIMED_OUT.into())),
+        ];
+        let history = History { operations, faults: Vec::new() };
+        assert_eq!(check_no_loss(&history).verdict(), Verdict::Passed);
     }
 
     #[test]
