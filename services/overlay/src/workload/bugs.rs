@@ -49,11 +49,12 @@ fn no_deadline(seed: u64) -> Run {
     // The cause is a step that does not happen.
     let requests = run.history.operations.iter();
     let lost = requests.filter(|request| matches!(request.outcome, Outcome::Unknown(_)));
-    run.causes.extend(lost.take(1).map(|request| {
-        let cause = "the deadline passes without a timer: a partition has lost a message, and was \
-                     too short for the heartbeats to show it";
-        (Duration::from_micros(request.began_us) + DEADLINE, cause.to_owned())
-    }));
+    if let Some(began) = lost.map(|request| Duration::from_micros(request.began_us)).next() {
+        let start = "a request begins, and no process sets a timer for its deadline";
+        let end = "the deadline passes unnoticed: the partition has lost a message, but was too \
+                   short for the heartbeats to show it";
+        run.causes.extend([(began, start.to_owned()), (began + DEADLINE, end.to_owned())]);
+    }
     run
 }
 

@@ -185,8 +185,11 @@ fn check_only_faulty_missing(history: &History, processes: &Processes) -> CheckR
         let mut missing = strings(response, "missing").zip(strings(response, "reasons"));
         let (process, reason) = missing.find(|&(process, reason)| {
             let has_fault = |other| history.faults.iter().any(|it| has_hit(it, other, request));
-            !route(processes, process, reason).into_iter().any(has_fault)
-                && !visit_times.get(process).is_some_and(|it| has_paused(it, request.ended_us))
+            let is_slow = || {
+                visit_times.get(process).is_some_and(|it| has_paused(it, request.ended_us))
+                    && !(reason == "timed_out" && is_overtaken(history, index, process))
+            };
+            !route(processes, process, reason).into_iter().any(has_fault) && !is_slow()
         })?;
         let reason = format!("{process} is missing ({reason}), but it and its route had no fault");
         Some(Violation { reason, operations: vec![index] })
@@ -205,6 +208,21 @@ fn route<'a>(processes: &'a Processes, process: &'a str, reason: &str) -> Vec<&'
         route.extend(neighbours.map(|it| &*it.id));
     }
     route
+}
+
+/// Whether a process has completed several later requests of the same client before this one ended.
+/// The operation `process` is served in order, so this request was lost and not slow.
+fn is_overtaken(history: &History, index: usize, process: &str) -> bool {
+    let request = &history.operations[index];
+    let is_ordered =
+        |it: &Operation| it.client == request.client && it.input["operation"] == "process";
+    let is_served =
+        |it: &Value| it["complete"] == true && strings(it, "visits").any(|name| name == process);
+    let later = history.operations[index..].iter().take_while(|it| it.began_us < request.ended_us);
+    let mut overtaking = later.filter(|it| {
+        is_ordered(it) && it.ended_us < request.ended_us && it.response().is_some_and(is_served)
+    });
+    is_ordered(request) && overtaking.nth(2).is_some()
 }
 
 /// Whether the responses with a process have had a short gap before `now_us`.
@@ -279,6 +297,16 @@ mod tests {
         for (end_ms, expected) in [(10_000, FAILED), (8_000, ""), (2_000, FAILED), (0, FAILED)] {
             assert_eq!(failures(complete_until(end_ms), None), expected, "{end_ms}");
         }
+    }
+
+    #[test]
+    fn pause_does_not_explain_a_timeout_while_later_requests_complete() {
+        let mut lost = Operation { ended_us: 2_000_000, ..process(0, false) };
+        let Outcome::Succeeded(response) = &mut lost.outcome else { panic!("it has a response") };
+        response["reasons"][0] = "timed_out".into();
+        assert_eq!(failures(vec![process(0, true), lost.clone()], None), "");
+        let overtaken = vec![lost, process(100, true), process(200, true), process(300, true)];
+        assert_eq!(failures(overtaken, None), "overlay/only-faulty-missing");
     }
 
     #[test]
