@@ -168,9 +168,7 @@ impl Services {
 
     async fn inject(&self, group: &Group, fault: Injection) -> Result<String> {
         let nodes = self.accepting(&group.services).await?;
-        for node in &nodes {
-            network::inject(&self.connector, node, &fault).await.map_err(anyhow::Error::msg)?;
-        }
+        network::inject(&self.connector, &nodes, &fault).await.map_err(anyhow::Error::msg)?;
         Ok(list(&nodes))
     }
 

@@ -220,13 +220,7 @@ impl Nemesis<'_> {
 
     /// Requests a fault from all these processes at the same time.
     async fn request(&self, nodes: &[Node], fault: Injection) -> Result<(), String> {
-        let mut requests = JoinSet::new();
-        for node in nodes.iter().cloned() {
-            let (frontend, fault) = (self.cluster.frontend(), fault.clone());
-            requests
-                .spawn(async move { network::inject(frontend.connector(), &node, &fault).await });
-        }
-        requests.join_all().await.into_iter().collect()
+        network::inject(self.cluster.frontend().connector(), nodes, &fault).await
     }
 
     /// Heals the newest fault. It can be cancelled and called again.
@@ -266,7 +260,7 @@ impl Nemesis<'_> {
             });
         }
         match requests.join_all().await.into_iter().sum::<u64>() {
-            0 => Err("no message was affected".to_owned()),
+            0 => Err("no node that still runs has counted an affected message".to_owned()),
             _ => Ok(()),
         }
     }

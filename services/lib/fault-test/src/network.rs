@@ -3,15 +3,32 @@
 use chassis::client::channel::Connector;
 use chassis::client::inject::{self, Direction, Injection};
 use command::Node;
+use tokio::task::JoinSet;
 
-/// Injects a fault into a node. An error begins with the name of its service.
-pub async fn inject(connector: &Connector, node: &Node, fault: &Injection) -> Result<(), String> {
-    let result = fault.inject(connector, &node.address).await;
-    result.map_err(|reason| format!("{}: {reason}", node.service))
+/// Injects a fault into these nodes at the same time. An error begins with the name of a service.
+pub async fn inject(
+    connector: &Connector,
+    nodes: &[Node],
+    fault: &Injection,
+) -> Result<(), String> {
+    let faults = nodes.iter().map(|node| (node.clone(), fault.clone()));
+    inject_each(connector, faults.collect()).await
 }
 
-/// Blocks the messages between `group` and `others`, in the `direction` that `group` sees. A node of
-/// `group` without named peers is partitioned from everything.
+async fn inject_each(connector: &Connector, faults: Vec<(Node, Injection)>) -> Result<(), String> {
+    let mut requests = JoinSet::new();
+    for (Node { service, address, .. }, fault) in faults {
+        let connector = connector.clone();
+        requests.spawn(async move {
+            let result = fault.inject(&connector, &address).await;
+            result.map_err(|reason| format!("{service}: {reason}"))
+        });
+    }
+    requests.join_all().await.into_iter().collect()
+}
+
+/// Blocks the messages between `group` and `others`, in the `direction` that `group` sees. A node
+/// of `group` without named peers is partitioned from everything.
 ///
 /// Both ends block the messages, so that the partition survives the restart of one.
 pub async fn partition(
@@ -20,15 +37,16 @@ pub async fn partition(
     others: &[Node],
     direction: Direction,
 ) -> Result<(), String> {
-    let (group, others) = (named(connector, group).await?, named(connector, others).await?);
+    let (group, others) = tokio::try_join!(named(connector, group), named(connector, others))?;
     let names = |nodes: &[NamedNode]| -> Vec<String> {
         nodes.iter().filter_map(|(_, name)| name.clone()).collect()
     };
     let (group_names, other_names) = (names(&group), names(&others));
-    for (node, name) in &group {
+    let mut faults = Vec::new();
+    for (node, name) in group {
         // No names stand for all peers.
         let peers = if name.is_some() { other_names.clone() } else { Vec::new() };
-        inject(connector, node, &Injection::Partition { peers, direction }).await?;
+        faults.push((node, Injection::Partition { peers, direction }));
     }
     let direction = match direction {
         Direction::Both => Direction::Both,
@@ -37,21 +55,26 @@ pub async fn partition(
     };
     if !group_names.is_empty() {
         let fault = Injection::Partition { peers: group_names, direction };
-        for (node, _) in others.iter().filter(|(_, name)| name.is_some()) {
-            inject(connector, node, &fault).await?;
-        }
+        let peers = others.into_iter().filter(|(_, name)| name.is_some());
+        faults.extend(peers.map(|(node, _)| (node, fault.clone())));
     }
-    Ok(())
+    inject_each(connector, faults).await
 }
 
 /// A node, and the name that its peers know it by.
-type NamedNode<'a> = (&'a Node, Option<String>);
+type NamedNode = (Node, Option<String>);
 
-async fn named<'a>(connector: &Connector, nodes: &'a [Node]) -> Result<Vec<NamedNode<'a>>, String> {
-    let mut named = Vec::new();
-    for node in nodes {
-        let name = inject::peer_name(connector, &node.address).await;
-        named.push((node, name.map_err(|reason| format!("{}: {reason}", node.service))?));
+async fn named(connector: &Connector, nodes: &[Node]) -> Result<Vec<NamedNode>, String> {
+    let mut requests = JoinSet::new();
+    for node in nodes.iter().cloned() {
+        let connector = connector.clone();
+        requests.spawn(async move {
+            let name = inject::peer_name(&connector, &node.address).await;
+            let name = name.map_err(|reason| format!("{}: {reason}", node.service))?;
+            Ok((node, name))
+        });
     }
+    let mut named = requests.join_all().await.into_iter().collect::<Result<Vec<_>, String>>()?;
+    named.sort();
     Ok(named)
 }
