@@ -2,11 +2,16 @@
 //! shows whether they ran twice at the same time.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::ops::RangeBounds;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use chassis::client::channel::Connector;
+use chassis::platform::shim::{Cause, CommandExit, Launch, ShimRequest};
 use command::Output;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
@@ -205,4 +210,18 @@ async fn full_disk_rejects_new_tasks_while_running_ones_continue() {
     limit_files(None);
     task.finish(&cluster, 1..=1).await;
     cluster.shell().succeed("run -- true").await;
+}
+
+#[test]
+fn shim_starts_no_command_whose_lease_has_ended() {
+    let (mut socket, shim_end) = UnixStream::pair().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_task-worker"));
+    let mut shim = command.arg("shim").stdin(OwnedFd::from(shim_end)).spawn().unwrap();
+    let launch = Launch { arguments: vec!["/bin/sh".into()], lease_end: 1, ..Launch::default() };
+    writeln!(socket, "{}", serde_json::json!(ShimRequest::Run(launch))).unwrap();
+    let line = BufReader::new(socket).lines().next().unwrap().unwrap();
+    let exit: CommandExit = serde_json::from_str(&line).unwrap();
+    assert_eq!(exit.stopped, Some(Cause::Lease));
+    assert!(exit.failure.is_some(), "the command has started: {exit:?}");
+    shim.wait().unwrap();
 }

@@ -294,11 +294,14 @@ impl Current {
         match request {
             ShimRequest::Run(launch) => {
                 let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms() + limit);
-                let child = start(&launch);
+                // The parent may have been paused since it checked the lease.
+                let stopped = (launch.lease_end <= clock_ms()).then_some(Cause::Lease);
+                let child =
+                    stopped.map_or_else(|| start(&launch), |_| Err(ErrorKind::TimedOut.into()));
                 let group = child.as_ref().ok().map(Pid::from_child);
                 let Launch { lease_end, grace_ms, .. } = launch;
                 *self.state() =
-                    State { group, lease_end, grace_ms, time_limit_end, ..State::default() };
+                    State { group, lease_end, grace_ms, time_limit_end, stopped, kill_at: None };
                 // The other thread receives until this one ends.
                 let _ = commands.send((launch, child));
             }

@@ -156,6 +156,10 @@ fn serve() -> io::Result<()> {
             .all(|request| requests.send(Input::Request(request)).is_ok())
     })?;
     let Ok(Input::Request(ShimRequest::Run(launch))) = inputs.recv() else { return Ok(()) };
+    // The parent may have been paused since it checked the lease.
+    if launch.lease_end <= clock_ms() {
+        return result.write_all(&json_line(&supervise(&launch, &inputs))?);
+    }
     let child = join_new_job().and_then(|()| launch.spawn(add_arguments));
     thread::Builder::new()
         .spawn(move || exit.send(Input::Exit(child.and_then(|mut child| child.wait()))).is_ok())?;
