@@ -7,7 +7,7 @@ use chassis::client::{AnyNode, CallError, request, within};
 pub use proto::ensemble::multicast::v1 as pb;
 use proto::ensemble::multicast::v1::multicast_service_client::MulticastServiceClient;
 use tokio::time::timeout;
-use tonic::{Request, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 /// The maximum size of the texts in one request, in bytes.
 const MAX_REQUEST_BYTES: usize = 30 << 10;
@@ -103,7 +103,7 @@ impl Author {
 pub struct Watch {
     client: Client,
     latest: u32,
-    /// The position of the last received batch.
+    /// The position of the last received batch, or the one at which the first stream started.
     after: Option<pb::Position>,
     stream: Option<Streaming<pb::WatchResponse>>,
 }
@@ -119,9 +119,16 @@ impl Watch {
         let stream = self.client.0.call(|channel, _| async move {
             let mut client = MulticastServiceClient::new(channel);
             // The request has no deadline, because the stream stays open.
-            within(RESPONSE_TIMEOUT, client.watch(Request::new(message))).await
+            let opening = async {
+                let mut stream = client.watch(Request::new(message)).await?.into_inner();
+                let start = stream.message().await?.and_then(|first| first.start);
+                let start = start.ok_or_else(|| Status::unavailable("the stream has no start"))?;
+                Ok(Response::new((start, stream)))
+            };
+            within(RESPONSE_TIMEOUT, opening).await
         });
-        self.stream = Some(stream.await?);
+        let (start, stream) = stream.await?;
+        (self.after, self.stream) = (Some(start), Some(stream));
         Ok(())
     }
 

@@ -95,6 +95,10 @@ impl Service {
         let mut last = self.0.last.subscribe();
         let mut phase = self.0.phase.subscribe();
         let mut shutdown = self.0.shutdown.clone();
+        let start = Some(write_position(position));
+        if responses.send(Ok(pb::WatchResponse { start, ..Default::default() })).await.is_err() {
+            return;
+        }
         loop {
             last.borrow_and_update();
             let (batches, is_incomplete) = self.after(position);
@@ -156,13 +160,17 @@ fn response(batch: &Batch, incomplete: bool) -> pb::WatchResponse {
         name: post.name.clone(),
         texts: post.texts.clone(),
     };
-    let Timestamp { clock, sender } = batch.timestamp;
     pb::WatchResponse {
-        position: Some(pb::Position { clock: clock.0, sender: sender.0 }),
+        position: Some(write_position(batch.timestamp)),
         posts: batch.posts.iter().map(post).collect(),
         members: batch.members.iter().map(|member| member.0).collect(),
         incomplete,
+        start: None,
     }
+}
+
+fn write_position(Timestamp { clock, sender }: Timestamp) -> pb::Position {
+    pb::Position { clock: clock.0, sender: sender.0 }
 }
 
 #[tonic::async_trait]

@@ -90,6 +90,26 @@ async fn member_joins_again_after_another_process_has_run_in_its_place() {
 }
 
 #[tokio::test]
+async fn watch_that_fails_over_before_its_first_batch_misses_nothing() {
+    let group = Group::start().await;
+    let any_node = AnyNode::new(Connector::new(None), &group.addresses, DEADLINE).map(Client);
+    let mut watch = any_node.expect("addresses").watch(0);
+    watch.open().await.expect("it opens at the first node");
+    group.nodes[0].signal(Signal::KILL);
+    let mut author = group.client(1).author("ann");
+    author.send(&["during the failover".to_owned()]).await.expect("delivered");
+    let first_text = async {
+        loop {
+            if let Some(post) = watch.next().await.expect("a batch").posts.pop() {
+                return post.texts;
+            }
+        }
+    };
+    let texts = tokio::time::timeout(DEADLINE, first_text).await.expect("the text is not skipped");
+    assert_eq!(texts, ["during the failover"]);
+}
+
+#[tokio::test]
 async fn minority_stops_and_reports_the_reason() {
     let mut group = Group::start().await;
     group.nodes.truncate(1);
