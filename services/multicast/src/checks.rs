@@ -17,11 +17,11 @@ pub(crate) fn all() -> Box<dyn Checks> {
     Box::new(GroupChecks {
         order: Verdict::new(
             "multicast/total-order",
-            "All members deliver the same messages in the same order",
+            "The latest batches that the members report have the same order",
         ),
         majority: Verdict::new(
             "multicast/majority",
-            "Only members that are a majority of the nodes deliver messages",
+            "A minority of the nodes forms no view, so it delivers nothing new",
         ),
         known: BTreeMap::new(),
     })

@@ -1,162 +1,199 @@
-//! The workload of `ensemble test multicast`: clients send texts. At the end, the checkers verify
-//! that all nodes have delivered the same texts in the same order.
+//! The workload of `ensemble test multicast`: clients send texts, while a watch at each node
+//! records what that node delivers. `checkers.rs` compares the sequences.
 
 mod bugs;
+mod checkers;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chassis::client::AnyNode;
-use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Violation, Workload,
-};
-use serde_json::json;
+use fault_test::{Client, Failure, FaultKind, NemesisConfig, Timing, Workload};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::client;
+use crate::client::{self, Watch};
 
-/// How many texts are read from each node: fewer than a restarted node receives.
-const LATEST: usize = 2_000;
-/// The time for all nodes to deliver everything after the faults.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many earlier texts a watch starts with: more than the watches during the faults lag behind.
+const LATEST: u32 = 5_000;
+/// The time for all nodes to accept a text after the faults, and again to deliver everything.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The last text of the sequence.
 const END: &str = "end";
+/// The name in the history of the watch that may use any node.
+const FAILOVER: &str = "the watch that fails over";
+/// Watches wait when this many of their batches are not recorded yet.
+const BATCHES_LIMIT: usize = 10_000;
+/// An operation of the history has about this many texts at most.
+const TEXTS_PER_READ: usize = 20;
 
 /// The fault test of the ordered chat.
 pub static WORKLOAD: Workload = Workload {
     system: "multicast",
-    about: "Clients send texts through all nodes. In the end, the texts of each node are read.",
+    about: "Clients send texts through all nodes, and a watch at each node records what it \
+            delivers. The sequences must be the same, and contain every acknowledged text.",
     client: |client| Box::pin(send(client)),
-    finish: Some(|client| Box::pin(read(client))),
-    check: |history| {
-        vec![check_total_order(history), check_agreement(history), check_fifo_order(history)]
-    },
-    limits: &[],
+    finish: Some(|client| Box::pin(read_all(client))),
+    check: checkers::check,
+    limits: &[
+        (
+            "multicast/same-sequence",
+            "Fewer than half of the nodes may crash at once, because nothing is on disk",
+        ),
+        (
+            "multicast/uniform-agreement",
+            "A node that rejoins receives only the last MiB, and reports a gap to its watches",
+        ),
+        ("multicast/fifo-order", "A node detects the retries of the last 1,000 authors"),
+        ("multicast/integrity", "None"),
+        (
+            "multicast/progress",
+            "Within 30 s after the faults; a node that cannot reach a majority accepts nothing",
+        ),
+        ("multicast/total-order", "Fewer than half of the nodes may crash at once"),
+        ("multicast/majority", "None"),
+    ],
     nemesis: NemesisConfig {
         kinds: FaultKind::IN_MEMORY,
-        // A majority keeps running.
+        // A majority keeps its state.
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,
-        is_target: |_| false,
+        is_recovered: |views| {
+            let has_all =
+                |view: &Value| view["members"].as_array().map(Vec::len) == Some(views.len());
+            views.iter().all(|view| view["phase"] == "member" && has_all(view))
+        },
+        // Longer than the 3 s after which a client gives up on a node.
+        quick_timing: Timing::with_long_fault(Duration::from_millis(3_500)),
         ..NemesisConfig::of_processes("multicast-node")
     },
     bugs: bugs::BUGS,
 };
 
+fn connect(
+    client: &Client,
+    addresses: &[String],
+    deadline: Duration,
+) -> anyhow::Result<client::Client> {
+    AnyNode::new(client.connector(), addresses, deadline).map(client::Client)
+}
+
+/// A client for each node by its name, and one that fails over.
+fn connect_to_each(client: &Client) -> anyhow::Result<Vec<(String, client::Client)>> {
+    let nodes = client.nodes("multicast-node").into_iter();
+    let nodes = nodes.map(|node| (node.service, vec![node.address]));
+    let all = nodes.chain([(FAILOVER.to_owned(), client.addresses("multicast-node"))]);
+    all.map(|(name, addresses)| Ok((name, connect(client, &addresses, FINISH_TIMEOUT)?))).collect()
+}
+
+/// The texts of this run in a batch. The run is the name of their author.
+struct Batch {
+    texts: Vec<String>,
+    /// The node reports that batches before this one are missing.
+    is_incomplete: bool,
+}
+
+/// Sends the batches of a watch until the last text.
+async fn forward(mut watch: Watch, run: String, batches: mpsc::Sender<Batch>) {
+    loop {
+        // After an error, the next call connects again.
+        let Ok(batch) = watch.next().await else { continue };
+        let posts = batch.posts.into_iter().filter(|post| post.name == run);
+        let texts: Vec<_> = posts.flat_map(|post| post.texts).collect();
+        let is_last = texts.iter().any(|text| text == END);
+        if batches.send(Batch { texts, is_incomplete: batch.incomplete }).await.is_err() || is_last
+        {
+            return;
+        }
+    }
+}
+
+/// A watch at each node. They run until this is dropped.
+struct Watches {
+    /// Tells the watches during the faults from the final ones in the history.
+    name: &'static str,
+    batches: Vec<(String, mpsc::Receiver<Batch>)>,
+    running: JoinSet<()>,
+}
+
+impl Watches {
+    fn start(client: &Client, name: &'static str) -> anyhow::Result<Self> {
+        let mut watches = Self { name, batches: Vec::new(), running: JoinSet::new() };
+        for (node, group) in connect_to_each(client)? {
+            let (sender, batches) = mpsc::channel(BATCHES_LIMIT);
+            watches.running.spawn(forward(group.watch(LATEST), client.run().to_owned(), sender));
+            watches.batches.push((node, batches));
+        }
+        Ok(watches)
+    }
+
+    /// Records the batches that have arrived.
+    fn record(&mut self, client: &Client) {
+        for (node, batches) in &mut self.batches {
+            let input = json!({ "node": node, "watch": self.name });
+            let mut texts = Vec::new();
+            while let Ok(batch) = batches.try_recv() {
+                if batch.is_incomplete {
+                    record_texts(client, &input, &mut texts);
+                    client.begin("gap", &input).succeeded(());
+                }
+                texts.extend(batch.texts);
+                if texts.len() >= TEXTS_PER_READ {
+                    record_texts(client, &input, &mut texts);
+                }
+            }
+            record_texts(client, &input, &mut texts);
+        }
+    }
+}
+
+fn record_texts(client: &Client, input: &Value, texts: &mut Vec<String>) {
+    if !texts.is_empty() {
+        client.begin("read", input).succeeded(std::mem::take(texts));
+    }
+}
+
 async fn send(mut client: Client) -> Result<(), Failure> {
-    let addresses = client.addresses("multicast-node");
-    let group =
-        AnyNode::new(client.connector(), &addresses, client.deadline()).map(client::Client)?;
-    let mut author = group.author(&client.number.to_string());
+    let group = connect(&client, &client.addresses("multicast-node"), client.deadline())?;
+    let mut watches = (client.number == 0).then(|| Watches::start(&client, "live")).transpose()?;
+    let mut author = group.author(client.run());
     let mut serial = 0;
     while client.next().await {
         serial += 1;
         let text = format!("{}.{serial}", client.number);
         let operation = client.begin("send", json!({ "text": text }));
-        match author.send(&[format!("{}/{text}", client.run())]).await {
-            Ok(()) => operation.succeeded(json!("delivered")),
+        match author.send(&[text]).await {
+            Ok(()) => operation.succeeded("delivered"),
+            Err(error) => operation.unknown(error),
+        }
+        if let Some(watches) = &mut watches {
+            watches.record(&client);
+        }
+    }
+    Ok(())
+}
+
+/// Sends a text through each node, and then reads the latest texts of each up to the last one.
+async fn read_all(client: Client) -> Result<(), Failure> {
+    let deadline = Instant::now() + FINISH_TIMEOUT;
+    for (node, group) in connect_to_each(&client)? {
+        let text = if node == FAILOVER { END.to_owned() } else { format!("last-{node}") };
+        let operation = client.begin("send", json!({ "text": text, "node": node }));
+        // A node that fails must leave time for the others.
+        let time_left = deadline.saturating_duration_since(Instant::now()).max(client.deadline());
+        let group = client::Client(group.0.with_deadline(time_left));
+        match group.author(client.run()).send(&[text]).await {
+            Ok(()) => operation.succeeded("delivered"),
             Err(error) => operation.unknown(error),
         }
     }
-    Ok(())
-}
-
-/// Reads the latest texts of each node, up to a final marker that it sends first.
-async fn read(client: Client) -> Result<(), Failure> {
-    let prefix = format!("{}/", client.run());
-    let (connector, addresses) = (client.connector(), client.addresses("multicast-node"));
-    let group =
-        AnyNode::new(connector.clone(), &addresses, READ_TIMEOUT / 2).map(client::Client)?;
-    let until = Instant::now() + READ_TIMEOUT;
-    // If this fails, the reads below time out.
-    let _ = group.author(END).send(&[format!("{prefix}{END}")]).await;
-    for node in client.nodes("multicast-node") {
-        let address = std::slice::from_ref(&node.address);
-        let group = AnyNode::new(connector.clone(), address, READ_TIMEOUT).map(client::Client)?;
-        let (mut watch, mut texts) = (group.watch(LATEST as u32), Vec::<String>::new());
-        while texts.last().is_none_or(|text| text != END)
-            && let Ok(Ok(batch)) = timeout_at(until, watch.next()).await
-        {
-            let new = batch.posts.into_iter().flat_map(|post| post.texts);
-            texts.extend(new.filter_map(|text| Some(text.strip_prefix(&prefix)?.to_owned())));
-        }
-        for text in texts {
-            client.begin("read", json!({ "node": node.service })).succeeded(text);
-        }
+    let mut watches = Watches::start(&client, "final")?;
+    let deadline = Instant::now() + FINISH_TIMEOUT;
+    while let Ok(Some(_)) = timeout_at(deadline, watches.running.join_next()).await {}
+    watches.record(&client);
+    // The checkers must know the nodes that have delivered nothing too.
+    for (node, _) in &watches.batches {
+        client.begin("close", json!({ "node": node })).succeeded(());
     }
     Ok(())
-}
-
-/// Returns the texts of each node, with the indexes of their operations in the history.
-fn sequences(history: &History) -> BTreeMap<&str, Vec<(&str, usize)>> {
-    let mut sequences = BTreeMap::<_, Vec<_>>::new();
-    for (index, operation, text) in history.succeeded("read") {
-        let node = operation.input["node"].as_str().unwrap_or_default();
-        sequences.entry(node).or_default().push((text.as_str().unwrap_or_default(), index));
-    }
-    sequences
-}
-
-fn longest(history: &History) -> Vec<(&str, usize)> {
-    sequences(history).into_values().max_by_key(Vec::len).unwrap_or_default()
-}
-
-/// Checks that all sequences are the same. They may begin at different texts, so they are compared
-/// backwards.
-fn check_total_order(history: &History) -> CheckResult {
-    let sequences = sequences(history);
-    let longest = sequences.iter().max_by_key(|(_, texts)| texts.len());
-    let mut violation = None;
-    for (node, texts) in &sequences {
-        let Some((other, all)) = longest else { continue };
-        let mut pairs = texts.iter().rev().zip(all.iter().rev());
-        if let Some(((text, index), (expected, other_index))) =
-            pairs.find(|((one, _), (two, _))| one != two)
-        {
-            let reason = format!("{node} has {text} where {other} has {expected}");
-            violation = Some(Violation { reason, operations: vec![*index, *other_index] });
-        }
-    }
-    let title = "All nodes deliver the same texts in the same order";
-    let checked = sequences.values().map(Vec::len).sum();
-    CheckResult::new("multicast/same-sequence", title, checked, violation)
-}
-
-fn check_agreement(history: &History) -> CheckResult {
-    let sequence = longest(history);
-    let texts: BTreeSet<_> = sequence.iter().map(|(text, _)| *text).collect();
-    // Earlier texts may have been left out of a long sequence.
-    let first = sequence.first().filter(|_| LATEST <= sequence.len());
-    let first = first.and_then(|(text, _)| {
-        history.of("send").find(|(_, operation)| operation.input["text"] == *text)
-    });
-    let since = first.map_or(0, |(_, operation)| operation.ended_us);
-    let sent = history.succeeded("send").filter(|(_, operation, _)| since <= operation.began_us);
-    let (mut checked, mut violation) = (0, None);
-    for (index, operation, _) in sent.filter(|_| !texts.is_empty()) {
-        checked += 1;
-        let text = operation.input["text"].as_str().unwrap_or_default();
-        if !texts.contains(text) && violation.is_none() {
-            let reason = format!("{text} was delivered, and then lost");
-            violation = Some(Violation { reason, operations: vec![index] });
-        }
-    }
-    let title = "A text that one node has delivered is delivered by all";
-    CheckResult::new("multicast/uniform-agreement", title, checked, violation)
-}
-
-/// Checks that the texts `3.1`, `3.2`, … of client 3 keep their order, and that none is duplicated.
-fn check_fifo_order(history: &History) -> CheckResult {
-    let sequence = longest(history);
-    let (mut latest, mut violation) = (BTreeMap::new(), None);
-    for (text, index) in &sequence {
-        let Some((author, serial)) = text.split_once('.') else { continue };
-        let serial: Option<u64> = serial.parse().ok();
-        let before = latest.insert(author, (serial, *index));
-        if let Some((_, other)) = before.filter(|(before, _)| serial <= *before) {
-            let reason = format!("{text} is delivered out of order or twice");
-            violation = Some(Violation { reason, operations: vec![other, *index] });
-        }
-    }
-    let title = "The texts of each client keep their order, and none is delivered twice";
-    CheckResult::new("multicast/fifo-order", title, sequence.len(), violation)
 }

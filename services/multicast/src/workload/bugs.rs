@@ -1,13 +1,14 @@
 //! The bugs that `ensemble test multicast --bug NAME` injects in the simulator.
 
+use std::cell::Cell;
 use std::time::Duration;
 
-use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
+use fault_test::{InjectedBug, Model, Mutation, Outcome, Run, simulate};
 use multicast_protocol::{
-    Clock, Config, Message, Multicast, Notification, Packet, Phase, Post, PostId, Request,
+    Batch, Clock, Config, Message, Multicast, Notification, Packet, Phase, Post, PostId, Request,
     Timestamp,
 };
-use protocol::{Input, NodeId, RequestId};
+use protocol::{Effect, Input, NodeId, RequestId};
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
@@ -16,24 +17,56 @@ pub(super) static BUGS: &[InjectedBug] = &[
         name: "deliver-early",
         about: "A node delivers a text before it knows that all members have it",
         run: |seed| {
-            simulate::<Group>(seed, Mutation { input: deliver_early, ..Mutation::default() })
+            run(seed, Mutation { input: deliver_early, cause: early_delivery, ..<_>::default() })
         },
     },
     InjectedBug {
         name: "forget-pending",
         about: "A node begins a view without the texts that others have and that it has to deliver",
         run: |seed| {
-            simulate::<Group>(seed, Mutation { input: forget_pending, ..Mutation::default() })
+            run(seed, Mutation { input: forget_pending, cause: take_cause, ..<_>::default() })
         },
     },
     InjectedBug {
         name: "ignore-latest-state",
         about: "A node that was partitioned leads the next view, although others have newer texts",
         run: |seed| {
-            simulate::<Group>(seed, Mutation { input: hide_later_views, ..Mutation::default() })
+            run(seed, Mutation { input: hide_later_views, cause: take_cause, ..<_>::default() })
         },
     },
 ];
+
+thread_local! {
+    /// What the bug has done to the input of the current step, as a sentence without its subject.
+    static CAUSE: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+fn take_cause(node: NodeId, _: &Multicast, _: &[Effect<Multicast>]) -> Option<String> {
+    CAUSE.take().map(|cause| format!("{node} {cause}"))
+}
+
+/// Simulates a bug, which strikes often. Keeps only the cause that concerns the violation: the
+/// first that names its text, or else the first after that text was sent.
+fn run(seed: u64, mutation: Mutation<Multicast>) -> Run {
+    CAUSE.set(None);
+    let mut run = simulate::<Group>(seed, mutation);
+    let mut violations =
+        super::checkers::check(&run.history).into_iter().filter_map(|it| it.violation);
+    let Some(violation) = violations.next().filter(|_| run.violation.is_none()) else { return run };
+    let first = &run.history.operations[violation.operations[0]];
+    let text = format!("text {}", first.input["text"].as_str().unwrap_or_default());
+    let by_text = run.causes.iter().find(|(_, cause)| cause.contains(&text));
+    let by_time = run.causes.iter().find(|(at, _)| u128::from(first.began_us) <= at.as_micros());
+    run.causes = by_text.or(by_time).cloned().into_iter().collect();
+    run
+}
+
+/// Such as `text 3.1, text 4.1`. Returns `None` if the batches have no texts.
+fn describe_texts<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Option<String> {
+    let posts = batches.into_iter().flat_map(|batch| batch.posts.iter());
+    let texts: Vec<_> = posts.flat_map(|post| &post.texts).map(|it| format!("text {it}")).collect();
+    (!texts.is_empty()).then(|| texts.join(", "))
+}
 
 /// The packet in a message, if there is one.
 fn packet(input: &mut Input<Multicast>) -> Option<(NodeId, &mut Packet)> {
@@ -54,8 +87,17 @@ fn deliver_early(_: &Multicast, mut input: Input<Multicast>) -> Option<Input<Mul
     Some(input)
 }
 
+fn early_delivery(node: NodeId, _: &Multicast, effects: &[Effect<Multicast>]) -> Option<String> {
+    let texts = describe_texts(effects.iter().filter_map(|effect| {
+        let Effect::Notify(Notification::Delivered(batch)) = effect else { return None };
+        Some(batch)
+    }))?;
+    Some(format!("{node} does not wait until all members have {texts}"))
+}
+
 fn forget_pending(_: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
     if let Input::Message(_, Message::StartView(start)) = &mut input {
+        CAUSE.set(describe_texts(&start.pending).map(|it| format!("begins a view without {it}")));
         start.pending.clear();
     }
     Some(input)
@@ -63,10 +105,15 @@ fn forget_pending(_: &Multicast, mut input: Input<Multicast>) -> Option<Input<Mu
 
 /// Makes the other nodes appear to have no later view than this one.
 fn hide_later_views(node: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
-    if let Input::Message(_, message) = &mut input {
+    if let Input::Message(from, message) = &mut input {
         if let Message::Heartbeat(heartbeat) = message {
             heartbeat.view = heartbeat.view.min(node.view_id());
         } else if let Message::DoViewChange(state) = message {
+            let is_later = node.view_id() < state.last_normal;
+            CAUSE.set(
+                is_later
+                    .then(|| format!("leads with its own state, although {from} has a later one")),
+            );
             state.last_normal = state.last_normal.min(node.view_id());
         }
     }
@@ -115,7 +162,9 @@ impl Model for Group {
     fn read(&self, node: NodeId, multicast: &Multicast) -> Vec<(&'static str, Value, Value)> {
         let posts = multicast.history().after(Timestamp::ZERO).flat_map(|batch| batch.posts.iter());
         let texts = posts.flat_map(|post| &post.texts);
-        texts.map(|text| ("read", json!({ "node": node.to_string() }), json!(text))).collect()
+        let input = json!({ "node": node.to_string() });
+        let reads = texts.map(|text| ("read", input.clone(), json!([text])));
+        reads.chain([("close", input.clone(), Value::Null)]).collect()
     }
 
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
@@ -124,7 +173,7 @@ impl Model for Group {
         }
         let Notification::Delivered(batch) = notification else { return None };
         if batch.members.is_empty() {
-            return None;
+            return describe_texts([batch]).map(|texts| format!("{node} delivers {texts}"));
         }
         let members: Vec<_> = batch.members.iter().map(ToString::to_string).collect();
         Some(format!("{node} begins a view with {}", members.join(", ")))

@@ -1,0 +1,240 @@
+//! The checkers of the fault test. They compare what the clients have sent with the sequence of
+//! texts that each watch has received.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fault_test::{CheckResult, History, Operation, Violation};
+use serde_json::Value;
+
+/// A node that rejoins receives at least this many of the short texts of the test.
+const TRANSFERRED_TEXTS: usize = 4_000;
+
+/// The texts of one watch between two gaps, each with the index of its operation.
+struct Sequence<'a> {
+    node: &'a str,
+    texts: Vec<(&'a str, usize)>,
+}
+
+pub(super) fn check(history: &History) -> Vec<CheckResult> {
+    let sequences = sequences(history);
+    let sends = history.of("send").map(|(index, it)| (field(it, "text"), index)).collect();
+    vec![
+        check_agreement(history, &sequences, &sends),
+        check_total_order(&sequences),
+        check_fifo_order(&sequences),
+        check_integrity(&sequences, &sends),
+        check_progress(history),
+    ]
+}
+
+fn field<'a>(operation: &'a Operation, name: &str) -> &'a str {
+    operation.input[name].as_str().unwrap_or_default()
+}
+
+fn sequences(history: &History) -> Vec<Sequence<'_>> {
+    let (mut open, mut closed) = (BTreeMap::new(), Vec::new());
+    for (index, operation) in history.operations.iter().enumerate() {
+        let (node, watch) = (field(operation, "node"), field(operation, "watch"));
+        match (operation.name, operation.response().and_then(Value::as_array)) {
+            ("gap", _) => closed.extend(open.remove(&(node, watch))),
+            ("read", Some(texts)) => {
+                let sequence =
+                    open.entry((node, watch)).or_insert(Sequence { node, texts: Vec::new() });
+                sequence.texts.extend(texts.iter().filter_map(|it| Some((it.as_str()?, index))));
+            }
+            _ => (),
+        }
+    }
+    closed.extend(open.into_values());
+    closed
+}
+
+fn count_texts(sequences: &[Sequence]) -> usize {
+    sequences.iter().map(|sequence| sequence.texts.len()).sum()
+}
+
+/// Checks that every node has delivered each text that was acknowledged or delivered anywhere.
+fn check_agreement(
+    history: &History,
+    sequences: &[Sequence],
+    sends: &BTreeMap<&str, usize>,
+) -> CheckResult {
+    let mut delivered = BTreeMap::<_, BTreeSet<_>>::new();
+    // For each text: the first node that has delivered it, and the operation that shows it.
+    let mut first = BTreeMap::new();
+    for Sequence { node, texts } in sequences {
+        for (text, index) in texts {
+            delivered.entry(*node).or_default().insert(*text);
+            first.entry(*text).or_insert((*node, *index));
+        }
+    }
+    let sent: Vec<_> = history.of("send").collect();
+    let (mut checked, mut violation) = (0, None);
+    for (close, operation) in history.of("close") {
+        let node = field(operation, "node");
+        // A gap excuses the texts that were too old for the state transfer.
+        let gaps = history.of("gap").filter(|(_, gap)| field(gap, "node") == node);
+        let before_gap = gaps.last().map_or(0, |(gap, _)| sent.partition_point(|it| it.0 < gap));
+        for (_, send) in &sent[before_gap.saturating_sub(TRANSFERRED_TEXTS)..] {
+            let text = field(send, "text");
+            let witness = first.get(text);
+            if witness.is_none() && send.response().is_none() {
+                continue;
+            }
+            checked += 1;
+            if violation.is_none() && delivered.get(node).is_none_or(|it| !it.contains(text)) {
+                let reason = match witness {
+                    Some((other, _)) => {
+                        format!("{other} delivers text {text}, and {node} never does")
+                    }
+                    None => format!("text {text} was acknowledged, and {node} never delivers it"),
+                };
+                let operations = [sends[text], close].into_iter().chain(witness.map(|it| it.1));
+                violation = Some(Violation { reason, operations: operations.collect() });
+            }
+        }
+    }
+    let title =
+        "Every node delivers each message that was acknowledged, or that any node has delivered";
+    CheckResult::new("multicast/uniform-agreement", title, checked, violation)
+}
+
+/// Checks that a text has the same predecessor and the same successor in all sequences.
+fn check_total_order(sequences: &[Sequence]) -> CheckResult {
+    let (mut neighbours, mut violation) = (BTreeMap::new(), None);
+    for Sequence { node, texts } in sequences {
+        for pair in texts.windows(2) {
+            for (side, (text, _), (other, index)) in
+                [("after", pair[0], pair[1]), ("before", pair[1], pair[0])]
+            {
+                let known = neighbours.entry((side, text)).or_insert((other, *node, index));
+                let (expected, witness, witness_index) = *known;
+                if expected != other && violation.is_none() {
+                    let reason = format!(
+                        "{side} text {text}, {node} delivers text {other} and {witness} delivers \
+                         text {expected}"
+                    );
+                    violation = Some(Violation { reason, operations: vec![witness_index, index] });
+                }
+            }
+        }
+    }
+    let title = "All nodes deliver the messages in the same order, without gaps";
+    CheckResult::new("multicast/same-sequence", title, count_texts(sequences), violation)
+}
+
+/// Checks that the texts `3.1`, `3.2`, … of client 3 keep their order, and that none is duplicated.
+fn check_fifo_order(sequences: &[Sequence]) -> CheckResult {
+    let violation = sequences.iter().find_map(|Sequence { node, texts }| {
+        let mut latest = BTreeMap::new();
+        texts.iter().find_map(|(text, index)| {
+            let (author, serial) = text.split_once('.').unwrap_or((text, ""));
+            let serial: Option<u64> = serial.parse().ok();
+            let (before, other) = latest.insert(author, (serial, *index))?;
+            let defect = if serial == before { "twice" } else { "after a later one of its author" };
+            let reason = || format!("{node} delivers text {text} {defect}");
+            (serial <= before)
+                .then(|| Violation { reason: reason(), operations: vec![other, *index] })
+        })
+    });
+    let title = "The messages of an author keep their order, and none is delivered twice";
+    CheckResult::new("multicast/fifo-order", title, count_texts(sequences), violation)
+}
+
+fn check_integrity(sequences: &[Sequence], sends: &BTreeMap<&str, usize>) -> CheckResult {
+    let violation = sequences.iter().find_map(|Sequence { node, texts }| {
+        let is_invented =
+            |(text, read): &&(&str, usize)| sends.get(text).is_none_or(|it| read < it);
+        let (text, index) = texts.iter().find(is_invented)?;
+        let reason = format!("{node} delivers text {text}, which no client has sent");
+        Some(Violation { reason, operations: vec![*index] })
+    });
+    let title = "A node delivers only messages that a client has sent";
+    CheckResult::new("multicast/integrity", title, count_texts(sequences), violation)
+}
+
+/// Checks the final texts, each of which was sent to one node.
+fn check_progress(history: &History) -> CheckResult {
+    let sends: Vec<_> = history.of("send").filter(|(_, it)| it.input["node"].is_string()).collect();
+    let violation =
+        sends.iter().find(|(_, send)| send.response().is_none()).map(|(index, send)| {
+            let reason = format!("{} acknowledges no text after the faults", field(send, "node"));
+            Violation { reason, operations: vec![*index] }
+        });
+    let title = "Every node accepts messages again after a fault";
+    CheckResult::new("multicast/progress", title, sends.len(), violation)
+}
+
+#[cfg(test)]
+mod tests {
+    use fault_test::{Outcome, Verdict};
+    use serde_json::json;
+
+    use super::*;
+
+    fn operation(name: &'static str, input: Value, response: Value) -> Operation {
+        let outcome = Outcome::Succeeded(response);
+        Operation { client: 0, name, input, began_us: 0, ended_us: 0, outcome }
+    }
+
+    /// Three texts are acknowledged, and one times out. The nodes deliver these; `|` is a gap.
+    fn history(delivered: [&str; 2]) -> History {
+        let send =
+            |text| operation("send", json!({ "text": text, "node": "a" }), json!("delivered"));
+        let unknown = operation("send", json!({ "text": "3.1" }), Value::Null);
+        let unknown = Operation { outcome: Outcome::Unknown(String::new()), ..unknown };
+        let mut operations = vec![send("1.1"), send("1.2"), send("2.1"), unknown];
+        for (node, texts) in ["a", "b"].into_iter().zip(delivered) {
+            let input = json!({ "node": node });
+            operations.extend(texts.split_whitespace().map(|text| match text {
+                "|" => operation("gap", input.clone(), Value::Null),
+                _ => operation("read", input.clone(), json!([text])),
+            }));
+            operations.push(operation("close", input, Value::Null));
+        }
+        History { operations, faults: Vec::new() }
+    }
+
+    fn reasons(history: &History) -> String {
+        let violations = check(history).into_iter().filter_map(|result| result.violation);
+        violations.map(|violation| violation.reason).collect::<Vec<_>>().join("; ")
+    }
+
+    #[test]
+    fn equal_sequences_pass_with_or_without_a_text_that_timed_out() {
+        for texts in ["1.1 2.1 1.2", "1.1 3.1 1.2 2.1"] {
+            let results = check(&history([texts, texts]));
+            assert!(results.iter().all(|it| it.verdict() == Verdict::Passed), "{results:?}");
+        }
+    }
+
+    #[test]
+    fn each_defect_is_named() {
+        let all = "1.1 2.1 1.2";
+        for (delivered, expected) in [
+            ([all, ""], "a delivers text 1.1, and b never does"),
+            ([all, "1.1 2.1"], "a delivers text 1.2, and b never does"),
+            ([all, "1.1 | 1.2"], "a delivers text 2.1, and b never does"),
+            ([all, "1.1 2.1 1.2 3.1"], "b delivers text 3.1, and a never does"),
+            (["1.1 1.2"; 2], "text 2.1 was acknowledged, and a never delivers it"),
+            ([all, "1.1 1.2 2.1"], "after text 1.1, b delivers text 1.2 and a delivers text 2.1"),
+            (["1.2 1.1 2.1"; 2], "a delivers text 1.1 after a later one"),
+            (["1.1 1.2 2.1 1.2"; 2], "a delivers text 1.2 twice"),
+            (["1.1 1.2 2.1 9.9"; 2], "text 9.9, which no client has sent"),
+        ] {
+            let reasons = reasons(&history(delivered));
+            assert!(reasons.contains(expected), "{delivered:?}: {reasons}");
+        }
+        let mut stuck = history([all, all]);
+        stuck.operations[0].outcome = Outcome::Unknown(String::new());
+        assert_eq!(reasons(&stuck), "a acknowledges no text after the faults");
+    }
+
+    #[test]
+    fn gap_excuses_texts_that_are_too_old_for_the_state_transfer() {
+        let mut history = history(["1.1 2.1 1.2", "1.1 | 1.2"]);
+        let later = history.operations[3].clone();
+        history.operations.splice(3..3, vec![later; TRANSFERRED_TEXTS]);
+        assert_eq!(reasons(&history), "");
+    }
+}
