@@ -1,186 +1,209 @@
-//! The workload of `ensemble test gossip`: clients set keys at all members. The final reads fetch
-//! all keys from every member, and must return the latest values.
+//! The workload of `ensemble test gossip`: clients write and read keys and send texts at all
+//! members. A monitor of each member (`monitor.rs`) records the texts that arrive there, and which
+//! members it declares down. `rumor_checkers.rs` and `membership_checkers.rs` check the history.
 
 mod bugs;
+mod membership_checkers;
+mod monitor;
+mod rumor_checkers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use chassis::client::AnyNode;
-use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Operation, Violation, Workload,
-};
+use fault_test::{CheckResult, Client, Failure, FaultKind, NemesisConfig, Timing, Workload};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::client;
+use self::monitor::Monitors;
+use crate::client::{self, Rumor, Spread};
 
 const KEYS: u32 = 50;
+/// Only the first keys are deleted.
+const DELETED_KEYS: u32 = 10;
+/// Only the first clients send texts, because a member keeps a limited number.
+const SENDERS: u64 = 6;
+/// The clients pause for the last second of each such period, so that the views can agree.
+const PAUSE_PERIOD_S: u64 = 6;
 /// The time for all members to converge after the faults.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the members are monitored at the end, when no fault excuses a death any more.
+const CALM_TIME: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The fault test of the replicated map.
+/// The monitors of each run, between the end of its first client and its final operations. A watch
+/// shows only new rumors, so it must stay open until the last ones have arrived.
+static MONITORS: Mutex<BTreeMap<String, Monitors>> = Mutex::new(BTreeMap::new());
+
+/// The fault test of the group.
 pub static WORKLOAD: Workload = Workload {
     system: "gossip",
-    about: "Clients set fifty shared keys at different members. In the end, all keys are read \
-            from all members.",
-    client: |client| Box::pin(set(client)),
-    finish: Some(|client| Box::pin(get_all(client))),
-    check: |history| {
-        vec![
-            check_no_lost_writes(history),
-            check_convergence(history),
-            check_last_writer_wins(history),
-        ]
-    },
-    limits: &[],
+    about: "Clients write fifty shared keys and send texts at different members, while the texts \
+            and the membership at each member are recorded. In the end, all keys are read.",
+    client: |client| Box::pin(work(client)),
+    finish: Some(|client| Box::pin(read_all(client))),
+    check: |history| [rumor_checkers::check(history), membership_checkers::check(history)].concat(),
+    limits: &[
+        (
+            "gossip/no-lost-texts",
+            "Within 30 s, if it is among the newest 1,000 texts and a member that has it survives",
+        ),
+        (
+            "gossip/no-lost-writes",
+            "Nothing is on disk, so a member that has it must survive until others have it",
+        ),
+        (
+            "gossip/convergence",
+            "Within 30 s after the faults; until then a read may return an old value",
+        ),
+        (
+            "gossip/last-writer-wins",
+            "All members had the earlier write, or it is 5 s older and the clocks differ by less",
+        ),
+        (
+            "gossip/no-invented-values",
+            "A write that a client retries at another member may be applied twice",
+        ),
+        (
+            "gossip/no-false-deaths",
+            "A network fault or a pause of any member can cause a false death, until it rejoins",
+        ),
+        (
+            "gossip/deaths-noticed",
+            "Within 10 s; of two outages of 5 s in a row, a member notices at least one",
+        ),
+        ("gossip/same-members", "After 10 s without a change"),
+        ("gossip/same-rumors", "After 10 s without a change"),
+    ],
     nemesis: NemesisConfig {
         kinds: FaultKind::IN_MEMORY,
         max_faulty: |nodes| nodes / 3,
-        is_target: |_| false,
+        is_recovered: |views| views.iter().all(|view| count_alive(view) >= views.len()),
+        timing: Timing::with_long_fault(Duration::from_secs(12)),
+        quick_timing: Timing::with_long_fault(Duration::from_secs(6)),
         ..NemesisConfig::of_processes("gossip-node")
     },
     bugs: bugs::BUGS,
 };
 
-async fn set(mut client: Client) -> Result<(), Failure> {
+fn count_alive(view: &Value) -> usize {
+    let members = view["members"].as_object().into_iter().flatten();
+    members.filter(|(_, member)| member["state"] == "Alive").count()
+}
+
+async fn work(mut client: Client) -> Result<(), Failure> {
     let addresses = client.addresses("gossip-node");
     // A member waits up to a second for reports before it responds.
     let deadline = 2 * client.deadline();
     let member = AnyNode::new(client.connector(), &addresses, deadline).map(client::Client)?;
-    let mut serial = 0;
+    let mut monitors =
+        if client.number == 0 { Monitors::start(&client)? } else { Monitors::none() };
+    let (started, mut serial) = (Instant::now(), 0);
     while client.next().await {
         serial += 1;
-        let key = format!("k{}", client.random.random_range(1..=KEYS));
+        let (choice, key) =
+            (client.random.random_range(0..10), client.random.random_range(1..=KEYS));
         let value = format!("{}.{serial}", client.number);
-        let call = client.begin("set", json!({ "key": key, "value": value }));
-        match member.publish(Some(&format!("{}/{key}", client.run())), &value).await {
-            Ok(client::Spread { version, reached, .. }) => {
-                call.succeeded(json!({ "version": version, "members": reached }));
+        let operation = async {
+            match choice {
+                _ if (started.elapsed().as_secs() + 1).is_multiple_of(PAUSE_PERIOD_S) => {
+                    sleep(POLL_INTERVAL).await
+                }
+                0 if client.number < SENDERS => send(&client, &member, &value).await,
+                1 | 2 => get(&client, &member, key).await,
+                3..=5 if key <= DELETED_KEYS => delete(&client, &member, key).await,
+                _ => set(&client, &member, key, &value).await,
             }
-            Err(error) => call.unknown(error),
-        }
+        };
+        monitors.record_during(&client, operation).await;
+    }
+    if client.number == 0 {
+        MONITORS.lock().expect("not poisoned").insert(client.run().to_owned(), monitors);
     }
     Ok(())
 }
 
-/// Reads all keys from each member, once they agree or `CONVERGENCE_TIMEOUT` has passed.
-async fn get_all(client: Client) -> Result<(), Failure> {
-    let (nodes, prefix) = (client.nodes("gossip-node"), format!("{}/", client.run()));
-    let until = Instant::now() + CONVERGENCE_TIMEOUT;
-    let all = loop {
-        let mut all = Vec::new();
-        for node in &nodes {
-            let address = std::slice::from_ref(&node.address);
-            let member =
-                AnyNode::new(client.connector(), address, client.deadline()).map(client::Client)?;
-            // A member that does not respond counts as empty.
-            all.push(member.list(&prefix).await.unwrap_or_default());
+fn spread_json(spread: &Spread) -> Value {
+    json!({ "version": spread.version, "members": spread.reached })
+}
+
+fn entry_json(entry: &Rumor) -> Value {
+    json!({ "value": entry.text, "version": entry.version })
+}
+
+async fn send(client: &Client, member: &client::Client, text: &str) {
+    let operation = client.begin("send", json!({ "text": text }));
+    match member.publish(None, &format!("{}/{text}", client.run())).await {
+        Ok(spread) => operation.succeeded(spread_json(&spread)),
+        Err(error) => operation.unknown(error),
+    }
+}
+
+async fn set(client: &Client, member: &client::Client, key: u32, value: &str) {
+    let operation = client.begin("set", json!({ "key": format!("k{key}"), "value": value }));
+    match member.publish(Some(&format!("{}/k{key}", client.run())), value).await {
+        Ok(spread) => operation.succeeded(spread_json(&spread)),
+        Err(error) => operation.unknown(error),
+    }
+}
+
+async fn delete(client: &Client, member: &client::Client, key: u32) {
+    let operation = client.begin("delete", json!({ "key": format!("k{key}") }));
+    match member.delete(&format!("{}/k{key}", client.run())).await {
+        Ok(Some(spread)) => operation.succeeded(spread_json(&spread)),
+        // The client may have tried another member first.
+        Ok(None) => operation.unknown("the member knows no such key"),
+        Err(error) => operation.unknown(error),
+    }
+}
+
+async fn get(client: &Client, member: &client::Client, key: u32) {
+    let operation = client.begin("get", json!({ "key": format!("k{key}") }));
+    match member.get(&format!("{}/k{key}", client.run())).await {
+        Ok(entry) => operation.succeeded(entry.as_ref().map(entry_json)),
+        Err(error) => operation.failed(error),
+    }
+}
+
+/// Lists the keys of this run at each member. A member that does not respond counts as empty.
+async fn list_all(client: &Client, members: &[client::Client]) -> Vec<Vec<Rumor>> {
+    let mut lists = Vec::new();
+    for member in members {
+        lists.push(member.list(&format!("{}/", client.run())).await.unwrap_or_default());
+    }
+    lists
+}
+
+/// Waits until the members agree, all texts have arrived and no member is down, or until
+/// `CONVERGENCE_TIMEOUT` has passed. Then records all keys of each member.
+async fn read_all(client: Client) -> Result<(), Failure> {
+    let monitors = MONITORS.lock().expect("not poisoned").remove(client.run());
+    let mut monitors = monitors.ok_or_else(|| Failure::new("the first client has not ended"))?;
+    let nodes = client.nodes("gossip-node");
+    let members = nodes.iter().map(|node| monitor::connect(&client, node));
+    let members = members.collect::<Result<Vec<_>, _>>()?;
+    let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
+    monitors.record_during(&client, sleep(CALM_TIME)).await;
+    let lists = loop {
+        let lists = monitors.record_during(&client, list_all(&client, &members)).await;
+        let history = client.history();
+        let CheckResult { violation, .. } = rumor_checkers::check_no_lost_texts(&history);
+        let is_complete =
+            violation.is_none() && membership_checkers::still_down(&history).is_none();
+        let agree = !lists[0].is_empty() && lists.windows(2).all(|pair| pair[0] == pair[1]);
+        if deadline <= Instant::now() || is_complete && agree {
+            break lists;
         }
-        if until <= Instant::now() || all.windows(2).all(|pair| pair[0] == pair[1]) {
-            break all;
-        }
-        sleep(POLL_INTERVAL).await;
+        monitors.record_during(&client, sleep(POLL_INTERVAL)).await;
     };
-    for (node, entries) in nodes.iter().zip(all) {
+    for (node, entries) in nodes.iter().zip(lists) {
         for key in (1..=KEYS).map(|number| format!("k{number}")) {
-            let entry =
-                entries.iter().find(|entry| entry.key().strip_prefix(&prefix) == Some(&*key));
-            let entry = entry.map(|it| json!({ "value": it.text, "version": it.version }));
-            client.begin("get", json!({ "node": node.service, "key": key })).succeeded(entry);
+            let entry = entries.iter().find(|it| it.key() == format!("{}/{key}", client.run()));
+            let operation = client.begin("read", json!({ "node": node.service, "key": key }));
+            operation.succeeded(entry.map(entry_json));
         }
     }
     Ok(())
-}
-
-/// The time and the node of a version, such as `17.2`. Versions are compared by both.
-type Version = Option<(u64, u64)>;
-
-fn version(response: &Value) -> Version {
-    let (time, node) = response["version"].as_str()?.split_once('.')?;
-    Some((time.parse().ok()?, node.parse().ok()?))
-}
-
-fn text<'a>(call: &'a Operation, name: &str) -> &'a str {
-    call.input[name].as_str().unwrap_or_default()
-}
-
-/// The number of members in the final reads.
-fn count_members(history: &History) -> u64 {
-    history.succeeded("get").map(|(_, call, _)| text(call, "node")).collect::<BTreeSet<_>>().len()
-        as u64
-}
-
-/// At most a third of the members fail at once, so a write that reached more than two thirds must
-/// survive.
-fn check_no_lost_writes(history: &History) -> CheckResult {
-    let members = count_members(history);
-    let mut confirmed = BTreeMap::<_, (Version, usize)>::new();
-    for (index, call, response) in history.succeeded("set") {
-        if response["members"].as_u64() > Some(2 * members / 3) {
-            let latest = confirmed.entry(text(call, "key")).or_default();
-            *latest = (version(response), index).max(*latest);
-        }
-    }
-    let (mut checked, mut violation) = (0, None);
-    for (index, call, response) in history.succeeded("get") {
-        let Some((latest, set)) = confirmed.get(text(call, "key")) else { continue };
-        checked += 1;
-        if version(response) < *latest && violation.is_none() {
-            let (node, key) = (text(call, "node"), text(call, "key"));
-            let value = text(&history.operations[*set], "value");
-            let reason = format!("{node} has lost the write {key}={value}");
-            violation = Some(Violation { reason, operations: vec![*set, index] });
-        }
-    }
-    let title = "A write that reached most members is never lost";
-    CheckResult::new("gossip/no-lost-writes", title, checked, violation)
-}
-
-fn check_convergence(history: &History) -> CheckResult {
-    let (mut first, mut checked, mut violation) = (BTreeMap::new(), 0, None);
-    for (index, call, response) in history.succeeded("get") {
-        checked += 1;
-        let key = text(call, "key");
-        let (other, known) = *first.entry(key).or_insert((index, response));
-        if known != response && violation.is_none() {
-            let nodes = [text(&history.operations[other], "node"), text(call, "node")];
-            let reason = format!("{} and {} have different values of {key}", nodes[0], nodes[1]);
-            violation = Some(Violation { reason, operations: vec![other, index] });
-        }
-    }
-    let title = "All members converge to the same values";
-    CheckResult::new("gossip/convergence", title, checked, violation)
-}
-
-/// A write replaces all values that every member had before it began.
-fn check_last_writer_wins(history: &History) -> CheckResult {
-    let members = count_members(history);
-    // For each key: the writes that reached every member, and the latest of those that completed
-    // before the current operation began.
-    let mut writes = BTreeMap::<_, (Vec<(usize, &Operation, Version)>, (Version, usize))>::new();
-    let (mut checked, mut violation) = (0, None);
-    for (index, call, response) in history.succeeded("set") {
-        let (recent, latest) = writes.entry(text(call, "key")).or_default();
-        for (index, _, version) in
-            recent.extract_if(.., |(_, earlier, _)| earlier.ended_us < call.began_us)
-        {
-            *latest = (version, index).max(*latest);
-        }
-        checked += 1;
-        let version = version(response);
-        if version < latest.0 && violation.is_none() {
-            let [old, new] = [latest.1, index].map(|it| text(&history.operations[it], "value"));
-            let key = text(call, "key");
-            let reason = format!("{key}={old} replaces {key}={new}, which was set later");
-            violation = Some(Violation { reason, operations: vec![latest.1, index] });
-        }
-        if 0 < members && response["members"].as_u64() >= Some(members) {
-            recent.push((index, call, version));
-        }
-    }
-    let title = "The last writer wins, if all members knew the earlier value";
-    CheckResult::new("gossip/last-writer-wins", title, checked, violation)
 }

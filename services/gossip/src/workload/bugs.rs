@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
+use fault_test::{InjectedBug, Model, Mutation, Outcome, Run, simulate};
 use gossip_protocol::{Config, Gossip, MemberId, Message, Notification, Request, Rumor};
-use protocol::{Effect, Input, NodeId, RequestId};
+use protocol::{Effect, Input, NodeId, Protocol as _, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -16,33 +16,52 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "no-anti-entropy",
         about: "Members spread rumors, but never run anti-entropy",
-        run: |seed| {
-            simulate::<GroupModel>(
-                seed,
-                Mutation { effects: skip_anti_entropy, ..Mutation::default() },
-            )
-        },
+        run: |seed| run(seed, Mutation { effects: skip_anti_entropy, ..Mutation::default() }),
     },
     InjectedBug {
         name: "compare-counts",
         about: "Anti-entropy compares the number of keys instead of a checksum",
         run: |seed| {
-            let mutation =
-                Mutation { input: drop_same_count, effects: send_count, ..<_>::default() };
-            simulate::<GroupModel>(seed, mutation)
+            run(seed, Mutation { input: compare_counts, effects: send_count, ..<_>::default() })
         },
     },
     InjectedBug {
         name: "keep-first-value",
         about: "A member keeps the first value of a key that it receives, and ignores later ones",
-        run: |seed| {
-            simulate::<GroupModel>(seed, Mutation { input: keep_first, ..Mutation::default() })
-        },
+        run: |seed| run(seed, Mutation { input: keep_first, ..Mutation::default() }),
     },
 ];
 
+thread_local! {
+    /// What the bug has done in the current step, as a sentence without its subject.
+    static CAUSE: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+/// Simulates a bug, which strikes often. If some causes name the lost write, keeps only these.
+fn run(seed: u64, mutation: Mutation<Gossip>) -> Run {
+    let cause = |node, _: &_, _: &_| CAUSE.take().map(|cause| format!("{node} {cause}"));
+    let mut run = simulate::<GroupModel>(seed, Mutation { cause, ..mutation });
+    let results = super::rumor_checkers::check(&run.history);
+    if let Some(violation) = results.into_iter().find_map(|result| result.violation) {
+        let write = violation.reason.rsplit(' ').next().unwrap_or_default();
+        let is_relevant = |(_, cause): &(_, String)| cause.split([' ', ',']).any(|it| it == write);
+        if run.causes.iter().any(is_relevant) {
+            run.causes.retain(is_relevant);
+        }
+    }
+    run
+}
+
+fn describe(rumor: &Rumor) -> String {
+    format!("{}={}", rumor.key.as_deref().unwrap_or_default(), rumor.text)
+}
+
 fn skip_anti_entropy(_: &Gossip, mut effects: Vec<Effect<Gossip>>) -> Vec<Effect<Gossip>> {
-    effects.retain(|effect| !matches!(effect, Effect::Send(_, Message::Checksum { .. })));
+    effects.retain(|effect| {
+        let Effect::Send(to, Message::Checksum { .. }) = effect else { return true };
+        CAUSE.set(Some(format!("skips anti-entropy with {to}")));
+        false
+    });
     effects
 }
 
@@ -56,22 +75,32 @@ fn send_count(gossip: &Gossip, mut effects: Vec<Effect<Gossip>>) -> Vec<Effect<G
     effects
 }
 
-fn drop_same_count(gossip: &Gossip, input: Input<Gossip>) -> Option<Input<Gossip>> {
-    if let Input::Message(_, Message::Checksum { checksum }) = &input
+/// Treats the same number of keys like the same checksum.
+fn compare_counts(gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gossip>> {
+    if let Input::Message(from, Message::Checksum { checksum }) = &mut input
         && *checksum == gossip.rumors().count() as u64
     {
-        return None;
+        CAUSE.set(Some(format!("has as many keys as {from}, so they exchange nothing")));
+        *checksum = u64::from_str_radix(&gossip.view().checksum, 16).ok()?;
     }
     Some(input)
 }
 
 fn keep_first(gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gossip>> {
-    let is_new = |rumor: &Rumor| gossip.rumors().all(|known| known.key != rumor.key);
+    let mut ignored = Vec::new();
+    let mut is_new = |rumor: &Rumor| {
+        let known = gossip.rumors().find(|known| known.key == rumor.key);
+        ignored
+            .extend(known.filter(|known| known.version < rumor.version).map(|_| describe(rumor)));
+        known.is_none()
+    };
     if let Input::Message(_, Message::Rumors { rumors }) = &mut input {
         rumors.retain(|forwarded| is_new(&forwarded.rumor));
     } else if let Input::Message(_, Message::PushPull { rumors, .. }) = &mut input {
         rumors.retain(is_new);
     }
+    let cause = || format!("keeps its first value, and ignores {}", ignored.join(", "));
+    CAUSE.set((!ignored.is_empty()).then(cause));
     Some(input)
 }
 
@@ -138,7 +167,7 @@ impl Model for GroupModel {
             let rumor = known.get(&Some(&*key));
             let response = rumor
                 .map(|it| json!({ "value": &*it.text, "version": format!("{:?}", it.version) }));
-            ("get", json!({ "node": node.to_string(), "key": key }), json!(response))
+            ("read", json!({ "node": node.to_string(), "key": key }), json!(response))
         };
         (1..=KEYS).map(get).collect()
     }
@@ -147,8 +176,8 @@ impl Model for GroupModel {
         match notification {
             Notification::Up(other) => Some(format!("{node} sees that {other} is alive")),
             Notification::Down(other) => Some(format!("{node} declares {other} down")),
+            Notification::Learned(rumor) => Some(format!("{node} learns {}", describe(rumor))),
             Notification::Address(..)
-            | Notification::Learned(_)
             | Notification::Published(..)
             | Notification::Rejected(..)
             | Notification::Read(..) => None,

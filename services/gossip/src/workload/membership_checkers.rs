@@ -1,0 +1,208 @@
+//! The checkers of the failure detector: its accuracy and its completeness.
+//!
+//! No failure detector can tell a slow process from a dead one. The checkers therefore measure from
+//! outside when each member did not respond (see `monitor.rs`), and allow for these stalls.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use fault_test::{CheckResult, Fault, FaultKind, History, Operation, Violation};
+use serde_json::Value;
+
+const SECOND_US: u64 = 1_000_000;
+/// A fault or a stall may cause a death for this long after its end: for a probe, a suspicion, and
+/// its dissemination.
+const AFTERMATH_US: u64 = 3 * SECOND_US;
+/// A shorter outage may go unnoticed.
+const LONG_OUTAGE_US: u64 = 5 * SECOND_US;
+/// Long outages in a row go unnoticed for at most this long in total.
+const DETECTION_US: u64 = 10 * SECOND_US;
+
+pub(super) fn check(history: &History) -> Vec<CheckResult> {
+    let stalls = history.succeeded("stall").map(|(_, stall, response)| {
+        let length_us = 1_000 * response["ms"].as_u64().unwrap_or(0);
+        (node(stall), stall.began_us.saturating_sub(length_us)..stall.began_us)
+    });
+    let stalls: Vec<_> = stalls.collect();
+    let mut results = vec![check_no_false_deaths(history, &stalls)];
+    // Without such a fault, there is no death to notice.
+    if history.faults.iter().any(is_outage) {
+        results.push(check_deaths_are_noticed(history, &stalls));
+    }
+    results
+}
+
+/// A member, and a time in which it did not respond.
+type Stall<'a> = (&'a str, Range<u64>);
+
+fn node(operation: &Operation) -> &str {
+    operation.input["node"].as_str().unwrap_or_default()
+}
+
+fn down(members: &Value) -> BTreeSet<&str> {
+    members["down"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+}
+
+fn hits(fault: &Fault, node: &str) -> bool {
+    fault.nodes.iter().any(|other| other == node)
+}
+
+fn is_outage(fault: &Fault) -> bool {
+    matches!(fault.kind, FaultKind::Kill | FaultKind::Freeze | FaultKind::Partition)
+        && fault.problem.is_none()
+}
+
+/// Finds a member that regards another one as down at the end of the history.
+pub(super) fn still_down(history: &History) -> Option<Violation> {
+    let lists = history.succeeded("members");
+    let last: BTreeMap<_, _> =
+        lists.map(|(index, it, members)| (node(it), (index, members))).collect();
+    last.into_iter().find_map(|(observer, (index, members))| {
+        let reason =
+            format!("{} runs, and {observer} still regards it as down", down(members).first()?);
+        Some(Violation { reason, operations: vec![index] })
+    })
+}
+
+/// Whether a fault or a stall explains that one of these members declares the other one down.
+fn has_cause(history: &History, stalls: &[Stall], members: [&str; 2], at_us: u64) -> bool {
+    let is_recent = |from: u64, to: u64| from <= at_us && at_us <= to.saturating_add(AFTERMATH_US);
+    let faults = history.faults.iter().filter(|it| is_recent(it.began_us, it.recovered_us));
+    // A crash must not cause the death of another member, although it stalls its own member.
+    let (kills, others): (Vec<_>, Vec<_>) = faults.partition(|it| it.kind.kills_process());
+    let was_killed = |node: &str| kills.iter().any(|kill| hits(kill, node));
+    !others.is_empty()
+        || members.into_iter().any(was_killed)
+        || stalls.iter().any(|(node, time)| is_recent(time.start, time.end) && !was_killed(node))
+}
+
+fn check_no_false_deaths(history: &History, stalls: &[Stall]) -> CheckResult {
+    let mut known = BTreeMap::new();
+    let false_death = history.succeeded("members").find_map(|(index, operation, members)| {
+        let (observer, now) = (node(operation), down(members));
+        let before = known.insert(observer, now.clone())?;
+        let mut new = now.difference(&before);
+        let member =
+            new.find(|it| !has_cause(history, stalls, [observer, it], operation.began_us))?;
+        let reason = format!("{observer} declares {member} down, without a fault or a stall");
+        Some(Violation { reason, operations: vec![index] })
+    });
+    let (checked, violation) =
+        (history.of("members").count(), false_death.or_else(|| still_down(history)));
+    let title = "A healthy member is not declared down, and a member that returns is up again";
+    CheckResult::new("gossip/no-false-deaths", title, checked, violation)
+}
+
+/// For how long the members of a fault were unreachable while all others were running.
+fn outage_us(fault: &Fault, stalls: &[Stall]) -> u64 {
+    let mut stalled = BTreeMap::<_, u64>::new();
+    for (node, time) in stalls {
+        let overlap = time.end.min(fault.ended_us).saturating_sub(time.start.max(fault.began_us));
+        *stalled.entry(*node).or_default() += overlap;
+    }
+    let victims = fault.nodes.iter().map(|node| stalled.get(&**node).copied().unwrap_or(0));
+    let outage = match fault.kind.kills_process() {
+        // A container restarts before the fault ends.
+        true => victims.min().unwrap_or(0),
+        false => fault.ended_us - fault.began_us,
+    };
+    let others = stalled.iter().filter(|(node, _)| !hits(fault, node));
+    outage.saturating_sub(others.map(|(_, time)| *time).max().unwrap_or(0))
+}
+
+fn check_deaths_are_noticed(history: &History, stalls: &[Stall]) -> CheckResult {
+    let mut lists = BTreeMap::<_, Vec<_>>::new();
+    for (index, operation, members) in history.succeeded("members") {
+        lists.entry(node(operation)).or_default().push((index, operation.began_us, down(members)));
+    }
+    let (mut noticed, mut violation) = (0, None);
+    for (observer, lists) in lists {
+        let mut unnoticed_us = 0;
+        for fault in history.faults.iter().filter(|it| is_outage(it) && !hits(it, observer)) {
+            // The list at the beginning of the fault, and the later ones until the recovery.
+            let first = lists.partition_point(|it| it.1 < fault.began_us).saturating_sub(1);
+            let end_us = fault.recovered_us.saturating_add(SECOND_US);
+            let during = || lists[first..].iter().take_while(|it| it.1 <= end_us);
+            let missed =
+                fault.nodes.iter().find(|node| during().all(|it| !it.2.contains(&***node)));
+            let Some(missed) = missed else {
+                (noticed, unnoticed_us) = (noticed + 1, 0);
+                continue;
+            };
+            unnoticed_us +=
+                Some(outage_us(fault, stalls)).filter(|it| *it >= LONG_OUTAGE_US).unwrap_or(0);
+            if unnoticed_us >= DETECTION_US && violation.is_none() {
+                let (kind, seconds) = (fault.kind.name(), unnoticed_us / SECOND_US);
+                let reason = format!(
+                    "{observer} does not declare {missed} down in a {kind}, and has now missed \
+                     {seconds} s of outages"
+                );
+                violation = Some(Violation { reason, operations: vec![lists[first].0] });
+            }
+        }
+    }
+    let title = "A member that crashes, freezes or is cut off is declared down by the others";
+    CheckResult::new("gossip/deaths-noticed", title, noticed, violation)
+}
+
+#[cfg(test)]
+mod tests {
+    use fault_test::{Outcome, Verdict};
+    use serde_json::json;
+
+    use super::*;
+
+    /// Member `a` has these lists at these seconds, `b` has these faults, and `c` these stalls.
+    fn history(
+        lists: &[(u64, &[&str])],
+        faults: &[(FaultKind, u64, u64)],
+        stalls: &[(u64, u64)],
+    ) -> History {
+        let operation = |name, node, second, response| {
+            let (input, at, outcome) =
+                (json!({ "node": node }), second * SECOND_US, Outcome::Succeeded(response));
+            Operation { client: 0, name, input, began_us: at, ended_us: at, outcome }
+        };
+        let lists =
+            lists.iter().map(|(at, down)| operation("members", "a", *at, json!({ "down": down })));
+        let stalls = stalls
+            .iter()
+            .map(|(from, to)| operation("stall", "c", *to, json!({ "ms": (to - from) * 1_000 })));
+        let faults = faults.iter().map(|(kind, from, to)| Fault {
+            kind: *kind,
+            nodes: vec!["b".to_owned()],
+            description: String::new(),
+            began_us: from * SECOND_US,
+            ended_us: to * SECOND_US,
+            recovered_us: to * SECOND_US,
+            problem: None,
+        });
+        History { operations: lists.chain(stalls).collect(), faults: faults.collect() }
+    }
+
+    fn verdicts(history: &History) -> Vec<Verdict> {
+        check(history).iter().map(CheckResult::verdict).collect()
+    }
+
+    #[test]
+    fn death_needs_a_fault_or_a_stall_and_must_end() {
+        let death = |member| [(0, &[][..]), (12, member), (14, &[])];
+        let kill = [(FaultKind::Kill, 10, 13)];
+        assert_eq!(verdicts(&history(&death(&["b"]), &kill, &[])), [Verdict::Passed; 2]);
+        assert_eq!(verdicts(&history(&death(&["b"]), &[], &[(9, 10)])), [Verdict::Passed]);
+        assert_eq!(verdicts(&history(&death(&["b"]), &[], &[(1, 2)])), [Verdict::Failed]);
+        assert_eq!(verdicts(&history(&death(&["b", "c"]), &kill, &[]))[0], Verdict::Failed);
+        assert_eq!(verdicts(&history(&death(&["b"])[..2], &kill, &[]))[0], Verdict::Failed);
+    }
+
+    #[test]
+    fn long_outages_must_be_noticed_unless_the_others_stall() {
+        let noticed = |faults, stalls| verdicts(&history(&[(0, &[])], faults, stalls))[1];
+        let (freeze, partition) = (FaultKind::Freeze, FaultKind::Partition);
+        let (long, two) = ([(freeze, 1, 13)], [(freeze, 1, 7), (partition, 11, 17)]);
+        assert_eq!(noticed(&long, &[]), Verdict::Failed);
+        assert_eq!(noticed(&long, &[(2, 6)]), Verdict::Inconclusive);
+        assert_eq!(noticed(&two, &[]), Verdict::Failed);
+        assert_eq!(noticed(&two[..1], &[]), Verdict::Inconclusive);
+    }
+}
