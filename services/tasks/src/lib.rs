@@ -9,9 +9,10 @@
 //! | `worker.rs` | runs commands, and resends its reports until a master acknowledges them |
 //! | `service.rs`, `rest.rs`, `access.rs` | the interfaces of a master, and access control |
 //! | `client.rs` | the typed client, and a worker's connection |
+//! | `network.rs` | applies injected network faults to calls and streams |
 //! | `role.rs` | the processes `task-master` and `task-worker`, and their settings |
 //! | `commands.rs`, `checks.rs` | `ensemble tasks …`, and the guarantees |
-//! | `workload.rs` | the fault test `ensemble test tasks`, and its injected bugs |
+//! | `workload.rs` | the fault test `ensemble test tasks` |
 //!
 //! A worker holds its tasks under a lease (Gray and Cheriton, *Leases*, 1989). A command runs under
 //! a shim, which kills it and all of its descendants when the worker dies, freezes or loses its
@@ -24,6 +25,7 @@ pub mod client;
 mod commands;
 mod database;
 mod master;
+mod network;
 mod queue;
 mod rest;
 mod role;

@@ -137,7 +137,8 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let (master, writer) = Master::new(database, lease, retention);
     let mut writing = tokio::spawn(writer.run());
     let access = Arc::new(access);
-    let service = Service { master: master.clone(), shutdown: chassis.shutdown.clone() };
+    let (shutdown, network) = (chassis.shutdown.clone(), chassis.faults.network());
+    let service = Service { master: master.clone(), shutdown, network };
     let rest = rest::routes(master.clone(), access.clone(), chassis.shutdown.clone());
     let services = service.services(access, rest_address, rest);
     let served = tokio::select! {

@@ -2,14 +2,16 @@
 //! document (`docs/origin.md`).
 
 mod compat;
+mod faulty;
 mod workers;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use axum::middleware::from_fn_with_state;
 use chassis::server::status::status_with_reason;
-use chassis::{Services, Shutdown};
+use chassis::{Flow, NetworkFaults, Services, Shutdown};
 use proto::compat::core::node_service_server::NodeServiceServer;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_server::{TaskService, TaskServiceServer};
@@ -20,9 +22,11 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status};
 
+use self::faulty::FaultyService;
 use crate::access::Access;
 use crate::client::wire;
 use crate::master::Master;
+use crate::network;
 use crate::queue::{Action, Error};
 use crate::task::{Event, Filter, SPEC_LIMIT};
 
@@ -36,6 +40,7 @@ const EVENT_LIMIT: usize = 16;
 pub(crate) struct Service {
     pub(crate) master: Master,
     pub(crate) shutdown: Shutdown,
+    pub(crate) network: NetworkFaults,
 }
 
 type RpcResult<T> = Result<Response<T>, Status>;
@@ -75,6 +80,9 @@ impl Service {
         let legacy = NodeServiceServer::new(self.clone());
         let tasks = InterceptedService::new(tasks, check.clone());
         let workers = InterceptedService::new(workers, check.clone());
+        let tasks = FaultyService::new(tasks, &self.network);
+        let workers = FaultyService::new(workers, &self.network);
+        let rest = rest.layer(from_fn_with_state(self.network.clone(), network::transmit_rest));
         // A legacy worker exits without a message when it is rejected.
         let check_legacy = move |request: Request<()>| {
             check(request).inspect_err(|_: &Status| {
@@ -187,7 +195,7 @@ impl TaskService for Service {
                 }
             })
         });
-        Ok(Response::new(Box::pin(events)))
+        Ok(Response::new(Box::pin(network::transmit_each(events, &self.network, Flow::Outgoing))))
     }
 
     async fn cancel(&self, request: Request<pb::CancelRequest>) -> RpcResult<pb::CancelResponse> {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use chassis::client::Backoff;
 use chassis::platform::shim::clock_ms;
-use chassis::{Chassis, Events, Shutdown};
+use chassis::{Chassis, Events, NetworkFaults, Shutdown};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -108,6 +108,7 @@ pub(crate) struct Worker {
     /// Whether it is connected to a master.
     pub(crate) is_ready: watch::Sender<bool>,
     events: Events,
+    network: NetworkFaults,
     /// Identifies this worker while its lease lasts.
     session: String,
     session_file: Option<SessionFile>,
@@ -149,6 +150,7 @@ impl Worker {
             runner,
             view: view.clone(),
             events: chassis.events.clone(),
+            network: chassis.faults.network(),
             session: chassis::secret(),
             session_file: None,
             ended_sessions: Vec::new(),
@@ -198,7 +200,8 @@ impl Worker {
                 }
             }
             let master = self.config.masters[next % self.config.masters.len()].clone();
-            match connect(&connector, &master, &self.config.token, CONNECT_DEADLINE).await {
+            let (token, network) = (&self.config.token, &self.network);
+            match connect(&connector, &master, token, network, CONNECT_DEADLINE).await {
                 Ok(MasterConnection::Native(sender, messages)) => {
                     self.update_view(|view| view.master = Some(master.clone()));
                     self.is_ready.send_replace(true);

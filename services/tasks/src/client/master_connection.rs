@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::client::channel::{Channel, Connector, reason};
+use chassis::{Flow, NetworkFaults};
 use proto::compat::core as compat;
 use proto::compat::core::node_service_client::NodeServiceClient;
 use proto::ensemble::tasks::v1 as pb;
@@ -16,6 +17,7 @@ use tonic::{Code, Request, Status};
 
 use super::{MESSAGE_LIMIT, authorized, wire};
 use crate::access::TokenSource;
+use crate::network::transmit_each;
 use crate::queue::Heartbeat;
 use crate::task::{AttemptId, Report, Spec};
 
@@ -68,22 +70,30 @@ pub(crate) async fn connect(
     connector: &Connector,
     address: &str,
     token: &TokenSource,
+    network: &NetworkFaults,
     deadline: Duration,
 ) -> anyhow::Result<MasterConnection> {
     let channel = connector.connect(address, deadline).await?;
     let token = token.read()?;
     let token = token.as_deref();
     let (sender, outgoing) = mpsc::channel(OUTGOING_LIMIT);
-    let outgoing = ReceiverStream::new(outgoing).map(write_message);
+    let outgoing = transmit_each(ReceiverStream::new(outgoing), network, Flow::Outgoing);
+    let outgoing = outgoing.map(write_message);
     let mut client = WorkerServiceClient::new(channel);
     client = client.max_decoding_message_size(MESSAGE_LIMIT);
-    let working = client.work(authorized(Request::new(outgoing), token)?);
+    let request = authorized(Request::new(outgoing), token)?;
+    let working = async {
+        network.transmit(Flow::Outgoing).await;
+        let response = client.work(request).await;
+        network.transmit(Flow::Incoming).await;
+        response
+    };
     let call_error = |status: Status| anyhow::anyhow!("{address}: {}", reason(&status));
     let stream_error = |status: Status| anyhow::anyhow!("{}", reason(&status));
     match tokio::time::timeout(deadline, working).await.context("no response")? {
         Ok(messages) => {
-            let messages =
-                messages.into_inner().map(move |it| read_message(it.map_err(stream_error)?));
+            let messages = transmit_each(messages.into_inner(), network, Flow::Incoming);
+            let messages = messages.map(move |it| read_message(it.map_err(stream_error)?));
             Ok(MasterConnection::Native(sender, Box::pin(messages)))
         }
         Err(status) if status.code() == Code::Unimplemented => {

@@ -1,8 +1,9 @@
 //! `WorkerService`: the connection between a master and a worker.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use chassis::Flow;
 use chassis::server::status::{Parsed, field_error};
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::worker_service_server::WorkerService;
@@ -14,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{RpcResult, Service};
 use crate::client::wire;
 use crate::master::{Outbox, WorkerMessage};
+use crate::network::transmit_each;
 use crate::queue::{Reconciliation, Result, Transaction};
 use crate::task::{AttemptResult, Report, ReportKind, check_labels, check_name};
 
@@ -51,7 +53,8 @@ struct Connection {
 
 impl Connection {
     /// Handles messages until the worker closes the connection, or the master shuts down.
-    async fn serve(&mut self, mut messages: Streaming<pb::WorkRequest>) -> Result<(), Status> {
+    async fn serve(&mut self, messages: Streaming<pb::WorkRequest>) -> Result<(), Status> {
+        let mut messages = pin!(transmit_each(messages, &self.service.network, Flow::Incoming));
         let mut shutdown = self.service.shutdown.clone();
         loop {
             let message = tokio::select! {
@@ -146,7 +149,7 @@ impl WorkerService for Service {
         let lease_ms = self.master.lease().as_millis() as u64;
         let outgoing =
             ReceiverStream::new(outgoing).map(move |message| write_message(message, lease_ms));
-        Ok(Response::new(Box::pin(outgoing)))
+        Ok(Response::new(Box::pin(transmit_each(outgoing, &self.network, Flow::Outgoing))))
     }
 }
 
