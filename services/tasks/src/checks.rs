@@ -11,8 +11,8 @@ use serde_json::Value;
 const TASKS_LIMIT: usize = 4_096;
 /// The maximum number of running tasks of a worker.
 const RUNNING_LIMIT: usize = 4_096;
-/// A view may be this old when it arrives.
-const MAX_VIEW_AGE_MS: u64 = 2_000;
+/// A worker that was paused or partitioned may need this long to notice that a command has ended.
+const MAX_VIEW_AGE_MS: u64 = 3_000;
 
 /// The checks of all guarantees.
 pub(crate) fn all() -> Box<dyn Checks> {
@@ -23,7 +23,7 @@ impl Default for TaskChecks {
     fn default() -> Self {
         let title = "A worker runs no more tasks than it has slots";
         let views = ViewChecks::new(&[("tasks/slots", title, within_slots)]);
-        let title = "A task never runs twice at the same time";
+        let title = "No worker keeps an attempt after a later one has started";
         let overlap = Verdict::new("tasks/no-overlap", title);
         Self { views, overlap, newest: BTreeMap::new() }
     }
@@ -47,7 +47,8 @@ fn running(view: &Value) -> Option<Vec<(u64, u64)>> {
 struct NewestAttempt {
     number: u64,
     worker: String,
-    first_seen_ms: u64,
+    /// When a worker first reported an older attempt beside this one.
+    overlap_seen_ms: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -67,14 +68,15 @@ impl Checks for TaskChecks {
             let current = || NewestAttempt {
                 number: attempt,
                 worker: node.name.to_owned(),
-                first_seen_ms: time.steady,
+                overlap_seen_ms: None,
             };
             let newest = self.newest.entry(task).or_insert_with(current);
             if newest.number < attempt {
                 *newest = current();
             }
-            let NewestAttempt { number: newer, worker, first_seen_ms } = newest;
-            let overlaps = attempt < *newer && *first_seen_ms + MAX_VIEW_AGE_MS < time.steady;
+            let NewestAttempt { number: newer, worker, overlap_seen_ms } = newest;
+            let overlaps = attempt < *newer
+                && *overlap_seen_ms.get_or_insert(time.steady) + MAX_VIEW_AGE_MS < time.steady;
             let evidence = overlaps.then(|| {
                 let older = format!("attempt {attempt} on {}", node.name);
                 format!("task {task}: {older}, while {worker} has started attempt {newer}")
@@ -117,7 +119,12 @@ mod tests {
         // The last view of a frozen worker is stale, so it proves nothing.
         harness.advance(10_000);
         harness.assert_passed("tasks/no-overlap");
+        // Neither does its first view after it resumes.
         old.view = Some(view(2, 1));
+        harness.observe(&old);
+        harness.assert_passed("tasks/no-overlap");
+        harness.advance(4_000);
+        old.view = Some(view(3, 1));
         harness.observe(&old);
         harness.assert_failed("tasks/no-overlap", &["task 7", "attempt 1 on a", "b has started"]);
     }

@@ -1,40 +1,29 @@
-//! The fault test `ensemble test tasks`: clients submit tasks and wait for them. An attempt holds a
-//! file lock while any of its processes lives, and so detects an overlapping attempt.
+//! The fault test `ensemble test tasks`: clients submit tasks and wait for them. The commands write
+//! a journal (`journal.rs`), which the checkers compare with the master's reports (`checkers.rs`).
 
-mod bugs;
+mod checkers;
+mod journal;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chassis::client::CallError;
-use chassis::platform::shim::SHELL;
-use fault_test::{CheckResult, Client, Failure, History, NemesisConfig, Violation, Workload};
+use fault_test::{Client, Failure, NemesisConfig, Timing, Workload};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::journal::Journal;
 use crate::access::TokenSource;
 use crate::client;
-use crate::task::{Filter, Labels, Spec, Task};
+use crate::task::{Attempt, Event, Filter, Labels, Spec, State, Task};
 
-/// The exit code of an attempt that overlaps another one of its task.
-const OVERLAP_EXIT_CODE: i32 = 99;
-/// The command of each task. `flock` exits with 1 if the file is locked; where it is not installed,
-/// overlaps go undetected.
-const COMMAND: &str = "
-    lock=${TMPDIR:-/tmp}/ensemble-$RUN-$TASK_ID
-    exec 9>$lock; flock -n 9; [ $? -ne 1 ] || exit 99
-    echo attempt $TASK_ATTEMPT; sleep $SECONDS_TO_RUN; rm -f $lock";
-/// The same for `cmd.exe`, which cannot write to a file that is open. It pings once per second.
-const CMD_COMMAND: &str = concat!(
-    r#"(ping -n %PINGS% 127.0.0.1 >"%TEMP%\ensemble-%RUN%-%TASK_ID%" || if errorlevel 1 exit 99)"#,
-    r#" & del "%TEMP%\ensemble-%RUN%-%TASK_ID%""#,
-);
 /// The label that identifies the tasks of one test run.
 const RUN_LABEL: &str = "test";
+/// The same for the long tasks only.
+const LONG_LABEL: &str = "test-long";
 /// The label with the name of a task.
 const NAME_LABEL: &str = "name";
-/// The time for all tasks to finish. It includes the lease of a lost worker.
+/// The time for all tasks to finish. It includes a long task, and the lease of a lost worker.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1_000;
@@ -42,19 +31,51 @@ const PAGE: u32 = 1_000;
 /// The fault test of the job runner.
 pub static WORKLOAD: Workload = Workload {
     system: "tasks",
-    about: "Clients submit tasks and wait for them. In the end, the state of each task is read.",
+    about: "Clients submit short and long tasks, whose commands write to a file when they start \
+            and end. In the end, the file is compared with the state of each task.",
     client: |client| Box::pin(submit(client)),
     finish: Some(|client| Box::pin(read_all(client))),
-    check: |history| vec![check_ends_once(history), check_no_overlap(history)],
-    limits: &[],
+    check: checkers::check,
+    limits: &[
+        (
+            "tasks/end-once",
+            "A master, its database and a worker must return; a task fails after 20 lost workers",
+        ),
+        (
+            "tasks/really-ran",
+            "A legacy worker reports nothing, so its tasks end when they are sent",
+        ),
+        (
+            "tasks/no-needless-retry",
+            "A worker counts as lost when its lease ends; a failed command repeats with --attempts",
+        ),
+        (
+            "tasks/one-attempt",
+            "A shim that is paused for half a lease, alone or with its machine, kills too late",
+        ),
+        ("tasks/slots", "None"),
+        ("tasks/no-overlap", "A worker that was paused or partitioned has 3 s to notice"),
+    ],
     nemesis: NemesisConfig {
         max_faulty: |nodes| nodes / 2,
-        // A master.
-        is_target: |view| view["queue"].is_object(),
+        is_recovered,
+        // A master waits for one and a half leases, and checks them once per second.
+        timing: Timing::with_long_fault(Duration::from_secs(19)),
+        quick_timing: Timing {
+            settings: &[("TASKS_LEASE_MS", "2000")],
+            ..Timing::with_long_fault(Duration::from_millis(5_500))
+        },
         ..NemesisConfig::of_processes("tasks")
     },
-    bugs: bugs::BUGS,
+    bugs: &[],
 };
+
+/// Whether each worker has a master, and the masters know as many workers.
+fn is_recovered(views: &[Value]) -> bool {
+    let workers = views.iter().filter(|view| view["slots"].is_u64());
+    let known: usize = views.iter().filter_map(|it| it["workers"].as_array()).map(Vec::len).sum();
+    workers.clone().all(|view| view["master"].is_string()) && workers.count() <= known
+}
 
 fn connect(client: &Client, deadline: Duration) -> anyhow::Result<client::Client> {
     let token = TokenSource::from_settings(|name| client.setting(name)).read()?;
@@ -62,46 +83,78 @@ fn connect(client: &Client, deadline: Duration) -> anyhow::Result<client::Client
     client::Client::new(client.connector(), &addresses, deadline, token.as_deref())
 }
 
+fn filter(label: &str, client: &Client) -> Filter {
+    let labels = Labels::from([(label.to_owned(), client.run().to_owned())]);
+    Filter { labels, ..Filter::default() }
+}
+
 async fn submit(mut client: Client) -> Result<(), Failure> {
-    let tasks = connect(&client, client.deadline())?;
-    let command = if SHELL == "cmd.exe" { CMD_COMMAND } else { COMMAND };
-    for number in 1_u64.. {
-        if !client.next().await {
-            break;
+    let (tasks, journal) = (connect(&client, client.deadline())?, Journal::open(client.run())?);
+    let (mut serial, mut next_poll, mut long_tasks) = (0, Instant::now(), 0);
+    while client.next().await {
+        serial += 1;
+        if client.number == 0 && long_tasks == 0 && next_poll <= Instant::now() {
+            long_tasks = missing_long_tasks(&client, &tasks).await.unwrap_or(0);
+            next_poll = Instant::now() + POLL_INTERVAL;
         }
-        let name = format!("{}.{number}", client.number);
-        let pairs = [(RUN_LABEL, client.run()), (NAME_LABEL, &name)];
-        let labels = pairs.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
-        // Some tasks outlive the lease of a lost worker, if TASKS_LEASE_MS=1000.
-        let (seconds, pings) =
-            if client.random.random_bool(0.02) { ("2", "3") } else { ("0.02", "1") };
-        let env = [("RUN", client.run()), ("SECONDS_TO_RUN", seconds), ("PINGS", pings)];
-        let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let spec = Spec { cmd: command.to_owned(), labels, env, ..Spec::default() };
+        let is_long = long_tasks > 0;
+        let name = format!("{}.{serial}", client.number);
+        let seconds = if is_long { client.random.random_range(30..=60) } else { 0 };
+        let mut labels = filter(RUN_LABEL, &client).labels;
+        labels.insert(NAME_LABEL.to_owned(), name.clone());
+        if is_long {
+            long_tasks -= 1;
+            labels.extend(filter(LONG_LABEL, &client).labels);
+        }
         let operation = client.begin("submit", json!({ "task": name }));
-        let id = match tasks.submit(spec).await {
-            Ok(id) => id,
-            Err(error) => {
-                operation.unknown(error);
-                continue;
+        match tasks.submit(Spec { labels, ..journal.task(&name, seconds) }).await {
+            Ok(id) => {
+                operation.succeeded(json!({ "id": id }));
+                if !is_long {
+                    wait(&client, &tasks, id).await;
+                }
             }
-        };
-        operation.succeeded(json!({ "id": id }));
-        let operation = client.begin("wait", json!({ "id": id }));
-        match timeout(client.deadline(), wait_until_finished(&tasks, id)).await {
-            Ok(Ok(task)) if task.state.is_final() => operation.succeeded(task_json(&task)),
-            Ok(Err(error)) => operation.failed(error),
-            Ok(Ok(_)) | Err(_) => operation.failed("it has not ended in time"),
+            Err(error) => operation.unknown(error),
         }
     }
     Ok(())
 }
 
-/// Waits until a task has finished.
-async fn wait_until_finished(tasks: &client::Client, id: i64) -> Result<Task, CallError> {
-    let mut events = tasks.follow(id, 0, false);
-    while events.next().await?.is_some() {}
-    Ok(tasks.show(id).await?.task)
+/// Long tasks fill half of the slots, so that each fault hits commands that outlive a lease.
+async fn missing_long_tasks(client: &Client, tasks: &client::Client) -> Result<u32, CallError> {
+    let slots: u32 = tasks.workers().await?.iter().map(|worker| worker.slots).sum();
+    let mut missing = slots / 2;
+    for state in [State::Queued, State::Running] {
+        let filter = Filter { state: Some(state), ..filter(LONG_LABEL, client) };
+        missing = missing.saturating_sub(tasks.list(filter, 0, PAGE).await?.len() as u32);
+    }
+    Ok(missing)
+}
+
+/// Waits until a task has finished, and records it with the output of its last attempt.
+async fn wait(client: &Client, tasks: &client::Client, id: i64) {
+    let operation = client.begin("wait", json!({ "id": id }));
+    let waiting = async {
+        let (mut events, mut attempt, mut output) = (tasks.follow(id, 0, false), 0, Vec::new());
+        while let Some(event) = events.next().await? {
+            match event {
+                Event::Output(chunk) if chunk.is_error => (),
+                Event::Output(chunk) => output.extend(chunk.data),
+                Event::Task(task) if task.attempt == attempt => (),
+                Event::Task(task) => (attempt, output) = (task.attempt, Vec::new()),
+            }
+        }
+        Ok::<_, CallError>((tasks.show(id).await?.task, output))
+    };
+    match timeout(client.deadline(), waiting).await {
+        Ok(Ok((task, output))) if task.state.is_final() => {
+            let mut task = task_json(&task);
+            task["output"] = String::from_utf8_lossy(&output).trim().into();
+            operation.succeeded(task);
+        }
+        Ok(Err(error)) => operation.failed(error),
+        Ok(Ok(_)) | Err(_) => operation.failed("it has not ended in time"),
+    }
 }
 
 fn task_json(task: &Task) -> Value {
@@ -111,91 +164,46 @@ fn task_json(task: &Task) -> Value {
             "reason": reason })
 }
 
-/// Waits until all tasks have finished, and reads them.
+fn attempt_json(task: &Task, attempt: &Attempt) -> Value {
+    let Attempt { number, worker, reason, finished_at, .. } = attempt;
+    let after_ms = finished_at.as_millisecond() - task.created_at.as_millisecond();
+    json!({ "attempt": number, "worker": worker, "reason": reason, "after_ms": after_ms })
+}
+
+/// Waits until all tasks have finished, and reads them with their earlier attempts and their lines
+/// in the journal.
 async fn read_all(client: Client) -> Result<(), Failure> {
-    let tasks = connect(&client, FINISH_TIMEOUT)?;
-    let labels = Labels::from([(RUN_LABEL.to_owned(), client.run().to_owned())]);
+    let (tasks, journal) = (connect(&client, FINISH_TIMEOUT)?, Journal::open(client.run())?);
+    journal.stop_long_tasks()?;
     let deadline = Instant::now() + FINISH_TIMEOUT;
-    loop {
+    let all = loop {
         let (mut all, mut before) = (Vec::new(), 0);
-        let filter = Filter { labels: labels.clone(), ..Filter::default() };
-        while let page = tasks.list(filter.clone(), before, PAGE).await?
+        while let page = tasks.list(filter(RUN_LABEL, &client), before, PAGE).await?
             && let Some(last) = page.last()
         {
             before = last.id;
-            all.extend(page.iter().map(|task| (task.state, task_json(task))));
+            all.extend(page);
         }
-        if all.iter().all(|(state, _)| state.is_final()) || deadline <= Instant::now() {
-            for (_, task) in all {
-                client.begin("read", json!({ "id": task["id"] })).succeeded(task);
-            }
-            return Ok(());
+        if all.iter().all(|task| task.state.is_final()) || deadline <= Instant::now() {
+            break all;
         }
         sleep(POLL_INTERVAL).await;
-    }
-}
-
-fn name(task: &Value) -> &str {
-    task["task"].as_str().unwrap_or_default()
-}
-
-/// Returns the index of the operation that submitted a task.
-fn submission_index(history: &History, name: &str) -> Option<usize> {
-    history
-        .of("submit")
-        .find(|(_, operation)| self::name(&operation.input) == name)
-        .map(|(index, _)| index)
-}
-
-fn check_ends_once(history: &History) -> CheckResult {
-    let (mut last, mut names) = (BTreeMap::new(), BTreeMap::new());
-    let mut duplicate = None;
-    for (index, _, task) in history.succeeded("read") {
-        last.insert(task["id"].as_i64(), (index, task));
-        let name = name(task);
-        if let Some(other) = names.insert(name, index) {
-            duplicate.get_or_insert_with(|| {
-                let reason = format!("task {name} was submitted once, and exists twice");
-                let operations =
-                    submission_index(history, name).into_iter().chain([other, index]).collect();
-                Violation { reason, operations }
-            });
-        }
-    }
-    let unsuccessful = history.succeeded("submit").find_map(|(index, operation, response)| {
-        let violation = |reason, operations| Some(Violation { reason, operations });
-        let (id, name) = (response["id"].as_i64(), name(&operation.input));
-        let Some((read, task)) = last.get(&id).filter(|(_, task)| self::name(task) == name) else {
-            return violation(format!("task {name} was accepted, and is gone"), vec![index]);
-        };
-        let (state, reason) = (&task["state"], &task["reason"]);
-        let has_succeeded = state == "succeeded" || task["exit_code"] == OVERLAP_EXIT_CODE;
-        let reason = format!("task {name} did not succeed: {state}, {reason}");
-        if has_succeeded { None } else { violation(reason, vec![index, *read]) }
-    });
-    let finished_twice = || {
-        history.succeeded("wait").find_map(|(index, _, before)| {
-            let (read, after) = last.get(&before["id"].as_i64())?;
-            let reason = format!("task {} had ended, and ended again", name(before));
-            (before != *after).then(|| Violation { reason, operations: vec![index, *read] })
-        })
     };
-    let title = "Every accepted task succeeds, and ends once";
-    let violation = duplicate.or(unsuccessful).or_else(finished_twice);
-    CheckResult::new("tasks/end-once", title, last.len(), violation)
-}
-
-fn check_no_overlap(history: &History) -> CheckResult {
-    let read: Vec<_> = history.succeeded("read").collect();
-    let overlap = read.iter().find(|(_, _, task)| task["exit_code"] == OVERLAP_EXIT_CODE);
-    let violation = overlap.map(|(index, _, task)| {
-        let name = name(task);
-        let reason = format!("an attempt of task {name} started before the previous one had ended");
-        Violation {
-            reason,
-            operations: submission_index(history, name).into_iter().chain([*index]).collect(),
+    let lines = journal.close()?;
+    let mut responses = Vec::new();
+    for task in all.iter().rev() {
+        let mut response = task_json(task);
+        let name = task.spec.labels.get(NAME_LABEL);
+        response["journal"] = json!(name.and_then(|name| lines.get(name)));
+        if task.attempt > 1 {
+            let earlier = tasks.show(task.id).await?.attempts;
+            response["earlier"] = earlier.iter().map(|it| attempt_json(task, it)).collect();
         }
-    });
-    let title = "No two attempts of a task run at the same time";
-    CheckResult::new("tasks/one-attempt", title, read.len(), violation)
+        responses.push(response);
+    }
+    client.begin("list", ()).succeeded(json!({ "tasks": all.len() }));
+    for response in responses {
+        client.begin("read", json!({ "id": response["id"] })).succeeded(response);
+    }
+    Ok(())
 }

@@ -5,7 +5,7 @@
 use std::env;
 use std::time::{Duration, Instant};
 
-use fault_test::Load;
+use fault_test::{Fault, FaultKind, Load};
 use tasks::WORKLOAD;
 use tasks::task::Details;
 use testing::commands::frontend;
@@ -59,7 +59,16 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
             (Some(_), None) => (),
         }
     }
-    let history = load.end(&WORKLOAD).await.unwrap();
+    let mut history = load.end(&WORKLOAD).await.unwrap();
+    history.faults.push(Fault {
+        kind: FaultKind::Kill,
+        nodes: vec!["master".to_owned()],
+        description: "each process in turn".to_owned(),
+        began_us: 0,
+        ended_us: u64::MAX,
+        recovered_us: u64::MAX,
+        problem: None,
+    });
     assert_eq!(history.operations.iter().find(|operation| operation.response().is_none()), None);
     for result in (WORKLOAD.check)(&history) {
         assert_eq!(result.verdict(), fault_test::Verdict::Passed, "{result:?}");

@@ -1,0 +1,272 @@
+//! The checkers of the fault test. They trust the journal that the commands have written, and
+//! compare it with what the master reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fault_test::{CheckResult, History, Violation};
+use serde_json::Value;
+
+/// A worker may lose its lease for this long after the system seems to have recovered.
+const RECOVERY_MARGIN_US: u64 = 1_000_000;
+
+pub(super) fn check(history: &History) -> Vec<CheckResult> {
+    let submissions = history.of("submit").map(|(index, it)| (name(&it.input), index)).collect();
+    let tasks = Tasks { history, submissions };
+    vec![
+        tasks.check_ends_once(),
+        tasks.check_really_ran(),
+        tasks.check_no_needless_retry(),
+        tasks.check_no_overlap(),
+    ]
+}
+
+fn name(task: &Value) -> &str {
+    task["task"].as_str().unwrap_or_default()
+}
+
+/// The lines of a task in the journal, in order: `start`, `alive` or `end`, and the attempt.
+fn journal(task: &Value) -> impl Iterator<Item = (&str, u64)> {
+    task["journal"].as_array().into_iter().flatten().filter_map(|line| {
+        let (event, attempt) = line.as_str()?.split_once(' ')?;
+        Some((event, attempt.parse().ok()?))
+    })
+}
+
+struct Tasks<'a> {
+    history: &'a History,
+    /// The index of the operation that submitted each task, by name.
+    submissions: BTreeMap<&'a str, usize>,
+}
+
+impl Tasks<'_> {
+    /// Checks each task that an operation of this name has returned. `check` returns the defect,
+    /// as a sentence without its subject. Returns the number of tasks too.
+    fn check_each(
+        &self,
+        operation: &str,
+        check: impl Fn(&Value) -> Option<String>,
+    ) -> (usize, Option<Violation>) {
+        let violation = self.history.succeeded(operation).find_map(|(index, _, task)| {
+            let reason = format!("task {} {}", name(task), check(task)?);
+            let submission = self.submissions.get(name(task)).copied();
+            Some(Violation { reason, operations: submission.into_iter().chain([index]).collect() })
+        });
+        (self.history.succeeded(operation).count(), violation)
+    }
+
+    /// Workers in containers cannot write the journal.
+    fn has_journal(&self) -> bool {
+        self.history.succeeded("read").any(|(_, _, task)| journal(task).next().is_some())
+    }
+
+    fn check_ends_once(&self) -> CheckResult {
+        let mut last = BTreeMap::<_, Vec<_>>::new();
+        for (_, _, task) in self.history.succeeded("read") {
+            last.entry(name(task)).or_default().push(task);
+        }
+        // Without the final list, nothing is known about the tasks.
+        let is_listed = self.history.succeeded("list").next().is_some();
+        let accepted = self.history.succeeded("submit").filter(|_| is_listed);
+        let accepted: Vec<_> = accepted.collect();
+        let lost = accepted.iter().find_map(|(index, operation, response)| {
+            let name = name(&operation.input);
+            let exists = last.get(name).into_iter().flatten().any(|it| it["id"] == response["id"]);
+            let reason = format!("task {name} was accepted, and is gone");
+            (!exists).then(|| Violation { reason, operations: vec![*index] })
+        });
+        let (_, unfinished) = self.check_each("read", |task| {
+            let (state, reason) = (task["state"].as_str()?, &task["reason"]);
+            match (last[name(task)].len(), state) {
+                (2.., _) => Some("was submitted once, and exists twice".to_owned()),
+                (_, "succeeded") => None,
+                (_, "failed" | "cancelled") => Some(format!("has {state}: {reason}")),
+                _ => Some(format!("never finishes: it is still {state}")),
+            }
+        });
+        let (_, changed) = self.check_each("wait", |before| {
+            let after = last.get(name(before))?[0];
+            let is_same =
+                ["state", "attempt", "exit_code"].iter().all(|it| before[it] == after[it]);
+            (!is_same).then(|| "had ended, and ended again".to_owned())
+        });
+        let title = "Every accepted task finishes, and keeps its result";
+        CheckResult::new("tasks/end-once", title, accepted.len(), lost.or(unfinished).or(changed))
+    }
+
+    fn check_really_ran(&self) -> CheckResult {
+        let succeeded =
+            |task: &Value| task["attempt"].as_u64().filter(|_| task["state"] == "succeeded");
+        let has_journal = self.has_journal();
+        let (read, not_written) = self.check_each("read", |task| {
+            let attempt = succeeded(task).filter(|_| has_journal)?;
+            let wrote = |event| journal(task).any(|line| line == (event, attempt));
+            let defect = if wrote("start") { "never ended" } else { "never ran" };
+            (!wrote("end")).then(|| format!("has succeeded, but attempt {attempt} {defect}"))
+        });
+        let (waited, not_printed) = self.check_each("wait", |task| {
+            let (attempt, output) = (succeeded(task)?, task["output"].as_str()?);
+            let has_printed = output.lines().any(|line| line == format!("attempt {attempt}"));
+            (!has_printed).then(|| format!("has succeeded without the output of attempt {attempt}"))
+        });
+        let title = "A task succeeds only if its command has run to its end";
+        let checked = if has_journal { read } else { waited };
+        CheckResult::new("tasks/really-ran", title, checked, not_written.or(not_printed))
+    }
+
+    fn check_no_needless_retry(&self) -> CheckResult {
+        let has_journal = self.has_journal();
+        let (checked, repeated) = self.check_each("read", |task| {
+            let mut started = BTreeSet::new();
+            let mut starts = journal(task).filter(|(event, _)| *event == "start");
+            if let Some((_, attempt)) = starts.find(|(_, attempt)| !started.insert(*attempt)) {
+                return Some(format!("ran twice as attempt {attempt}"));
+            }
+            let earlier = task["earlier"].as_array().map_or(&[][..], Vec::as_slice);
+            // A worker returns a prefetched task without starting it.
+            let reported = earlier.iter().filter(|it| it["reason"] != "its worker was busy");
+            started
+                .extend(reported.filter(|_| !has_journal).filter_map(|it| it["attempt"].as_u64()));
+            started.remove(&task["attempt"].as_u64()?);
+            started.into_iter().find_map(|number| {
+                let attempt = earlier.iter().find(|attempt| attempt["attempt"] == number);
+                let is_needless = attempt.is_none_or(|attempt| !self.was_lost(task, attempt));
+                is_needless.then(|| format!("ran again, although attempt {number} was not lost"))
+            })
+        });
+        let (_, printed_twice) = self.check_each("wait", |task| {
+            let is_repeated = task["output"].as_str()?.lines().count() > 1;
+            is_repeated.then(|| format!("ran twice as attempt {}", task["attempt"]))
+        });
+        let title = "A command runs again only if its worker was lost";
+        CheckResult::new("tasks/no-needless-retry", title, checked, repeated.or(printed_twice))
+    }
+
+    /// Whether the master reports that an attempt has lost its worker, and there was a cause: a
+    /// fault of that worker or a master, or a machine so busy that an operation timed out.
+    fn was_lost(&self, task: &Value, attempt: &Value) -> bool {
+        let Some(&submission) = self.submissions.get(name(task)) else { return false };
+        let submission = &self.history.operations[submission];
+        let after_us = 1_000 * attempt["after_ms"].as_u64().unwrap_or(0);
+        let (from, to) = (submission.began_us, submission.ended_us + after_us);
+        let overlaps = |began: u64, ended: u64| {
+            began <= to && from <= ended.saturating_add(RECOVERY_MARGIN_US)
+        };
+        let worker = attempt["worker"].as_str().unwrap_or_default();
+        let faults = self.history.faults.iter().filter(|it| overlaps(it.began_us, it.recovered_us));
+        let mut faulty = faults.flat_map(|fault| &fault.nodes);
+        let mut timeouts = self.history.operations.iter().filter(|it| it.response().is_none());
+        let reason = attempt["reason"].as_str().unwrap_or_default();
+        [
+            "its worker was lost",
+            "its worker lost the master",
+            "its worker stopped",
+            "its worker was stopped",
+        ]
+        .contains(&reason)
+            && (faulty.any(|node| node.ends_with(worker) || node.contains("master"))
+                || timeouts.any(|it| overlaps(it.began_us, it.ended_us)))
+    }
+
+    fn check_no_overlap(&self) -> CheckResult {
+        let (checked, violation) = self.check_each("read", |task| {
+            let attempts: Vec<_> = journal(task).map(|(_, attempt)| attempt).collect();
+            let &[later, earlier] = attempts.windows(2).find(|pair| pair[1] < pair[0])? else {
+                return None;
+            };
+            Some(format!("still ran as attempt {earlier} after attempt {later} had started"))
+        });
+        let title = "No two attempts of a task run at the same time";
+        let result = CheckResult::new("tasks/one-attempt", title, checked, violation);
+        match self.has_journal() {
+            true => result,
+            false => result.inconclusive("no command wrote the journal, as in containers"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fault_test::{Fault, FaultKind, Operation, Outcome, Verdict};
+    use serde_json::json;
+
+    use super::*;
+
+    /// Task `a` ran once. Task `b` lost worker 1 to a fault, and these fields replace its own.
+    fn history(changes: &Value) -> History {
+        let lost = json!({ "attempt": 1, "worker": "worker-1", "reason": "its worker was lost" });
+        let a = json!({ "id": 1, "task": "a", "state": "succeeded", "attempt": 1,
+                        "journal": ["start 1", "end 1"], "output": "attempt 1" });
+        let mut b = json!({ "id": 2, "task": "b", "state": "succeeded", "attempt": 2,
+                            "journal": ["start 1", "alive 1", "start 2", "end 2"],
+                            "earlier": [lost] });
+        b.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        let operations = [
+            ("submit", json!({ "task": "a" }), json!({ "id": 1 })),
+            ("submit", json!({ "task": "b" }), json!({ "id": 2 })),
+            ("wait", Value::Null, a.clone()),
+            ("list", Value::Null, Value::Null),
+            ("read", Value::Null, a),
+            ("read", Value::Null, b),
+        ];
+        let operations = operations.map(|(name, input, response)| {
+            let outcome = Outcome::Succeeded(response);
+            Operation { client: 0, name, input, began_us: 1, ended_us: 2, outcome }
+        });
+        let fault = Fault {
+            kind: FaultKind::Freeze,
+            nodes: vec!["tasks-worker-1".to_owned()],
+            description: String::new(),
+            began_us: 0,
+            ended_us: 5,
+            recovered_us: 6,
+            problem: None,
+        };
+        History { operations: operations.into(), faults: vec![fault] }
+    }
+
+    fn reasons(history: &History) -> String {
+        let violations = check(history).into_iter().filter_map(|result| result.violation);
+        violations.map(|violation| violation.reason).collect::<Vec<_>>().join("; ")
+    }
+
+    #[test]
+    fn retry_after_a_lost_worker_passes() {
+        let results = check(&history(&json!({})));
+        assert!(results.iter().all(|it| it.verdict() == Verdict::Passed), "{results:?}");
+    }
+
+    #[test]
+    fn each_defect_is_named() {
+        let earlier =
+            |worker, reason| json!([{ "attempt": 1, "worker": worker, "reason": reason }]);
+        for (changes, expected) in [
+            (json!({ "id": 3 }), "b was accepted, and is gone"),
+            (json!({ "state": "queued" }), "b never finishes"),
+            (json!({ "journal": null }), "attempt 2 never ran"),
+            (json!({ "journal": ["start 2"] }), "attempt 2 never ended"),
+            (json!({ "journal": ["start 2", "end 2", "start 2"] }), "ran twice as attempt 2"),
+            (json!({ "journal": ["start 1", "start 2", "alive 1", "end 2"] }), "still ran as"),
+            (json!({ "earlier": [] }), "attempt 1 was not lost"),
+            (json!({ "earlier": earlier("worker-1", "its worker was busy") }), "was not lost"),
+            (json!({ "earlier": earlier("worker-2", "its worker was lost") }), "was not lost"),
+        ] {
+            let reasons = reasons(&history(&changes));
+            assert!(reasons.contains(expected), "{changes}: {reasons}");
+        }
+    }
+
+    #[test]
+    fn output_replaces_a_missing_journal_except_for_overlaps() {
+        let mut history = history(&json!({ "journal": null }));
+        let mut set = |index: usize, field: &str, value: Value| {
+            let Outcome::Succeeded(task) = &mut history.operations[index].outcome else { panic!() };
+            task[field] = value;
+            check(&history).iter().map(CheckResult::verdict).collect::<Vec<_>>()
+        };
+        let (passed, failed, open) = (Verdict::Passed, Verdict::Failed, Verdict::Inconclusive);
+        assert_eq!(set(4, "journal", Value::Null), [passed, passed, passed, open]);
+        assert_eq!(set(2, "output", json!("")), [passed, failed, passed, open]);
+        assert_eq!(set(2, "output", json!("attempt 1\nattempt 1")), [passed, passed, failed, open]);
+        assert_eq!(set(2, "attempt", json!(0))[0], failed);
+    }
+}
