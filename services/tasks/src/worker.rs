@@ -44,6 +44,9 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between heartbeats until a master has sent the duration of the lease.
 const INITIAL_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// With this many unanswered heartbeats, the next one waits. Otherwise they would queue up at a
+/// slow master, and each would be answered after the lease that it renews has ended.
+const PENDING_HEARTBEATS_LIMIT: usize = 2;
 /// While enough tasks wait for a slot, reports are not urgent, and are batched for this long.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// The number of finished attempts in the view.
@@ -256,14 +259,16 @@ impl Worker {
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The first message must contain a heartbeat.
         let mut is_heartbeat_due = true;
-        let mut next_reports = Instant::now();
+        let (first_heartbeat, mut next_reports) = (self.heartbeats + 1, Instant::now());
         loop {
             let drain_end = self.drain_end.unwrap_or_else(Instant::now);
             // Further reports are batched while the master commits the previous ones.
             let has_reports = self.sent == 0 && !self.unacknowledged.is_empty();
             let has_backlog = self.waiting.len() >= self.config.slots as usize;
             let is_report_due = !has_backlog || next_reports <= Instant::now();
-            let has_message = is_heartbeat_due || (has_reports && is_report_due);
+            let pending = self.sent_heartbeats.range(first_heartbeat..).count();
+            let has_heartbeat = is_heartbeat_due && pending < PENDING_HEARTBEATS_LIMIT;
+            let has_message = has_heartbeat || (has_reports && is_report_due);
             let first = self.waiting.front();
             let prefetch_deadline =
                 first.map_or_else(Instant::now, |(.., since)| *since + PREFETCH_TIMEOUT);
@@ -279,7 +284,8 @@ impl Worker {
                 }
                 _ = heartbeat.tick() => is_heartbeat_due = true,
                 permit = sender.reserve(), if has_message => {
-                    permit?.send(self.next_message(std::mem::take(&mut is_heartbeat_due)));
+                    permit?.send(self.next_message(has_heartbeat));
+                    is_heartbeat_due &= !has_heartbeat;
                     next_reports = Instant::now() + BATCH_DELAY;
                 }
                 () = tokio::time::sleep_until(next_reports), if has_reports && !is_report_due => (),

@@ -11,6 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use chassis::client::channel::Connector;
+use chassis::client::inject::{Direction, Injection};
 use chassis::platform::shim::{Cause, CommandExit, Launch, ShimRequest};
 use command::Output;
 use proto::ensemble::tasks::v1 as pb;
@@ -21,7 +22,7 @@ use tasks::task::{Spec, State};
 use testing::wait;
 use tokio_stream::StreamExt as _;
 
-use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE, shell_command};
+use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE, shell_command, until_logged};
 
 /// Writes the number of its attempt to a file again and again until there is a file `go`. A child
 /// that has left the process group does the same.
@@ -105,6 +106,19 @@ async fn frozen_worker_loses_its_task_before_another_one_begins() {
     worker.signal(Signal::CONT);
     let id = cluster.client().submit(shell_command("true")).await.unwrap();
     cluster.until(id, |task| task.state == State::Succeeded).await;
+    task.finish(&cluster, 2..).await;
+}
+
+#[tokio::test]
+async fn worker_whose_heartbeats_get_no_response_loses_its_task() {
+    let mut cluster = Cluster::start(1, &[SHORT_LEASE, ("ENSEMBLE_FAULTS", "on")]);
+    let task = LongTask::start(&cluster).await;
+    let fault = Injection::Partition { peers: Vec::new(), direction: Direction::In };
+    fault.inject(&Connector::new(None), &cluster.worker_addresses[0]).await.unwrap();
+    let master = cluster.masters[0].as_ref().unwrap();
+    until_logged(master, "the lease of a worker has expired").await;
+    cluster.workers[0] = None;
+    cluster.start_worker(0);
     task.finish(&cluster, 2..).await;
 }
 
