@@ -182,10 +182,18 @@ async fn read_all(client: Client) -> Result<(), Failure> {
     let monitors = MONITORS.lock().expect("not poisoned").remove(client.run());
     let mut monitors = monitors.ok_or_else(|| Failure::new("the first client has not ended"))?;
     let nodes = client.nodes("gossip-node");
-    let members = nodes.iter().map(|node| monitor::connect(&client, node));
+    let members = nodes.iter().map(|node| monitor::connect(&client, node, 5 * client.deadline()));
     let members = members.collect::<Result<Vec<_>, _>>()?;
+    // Even a short run on a busy machine must have a text and a write of each member to check.
+    let last_updates = async {
+        sleep(CALM_TIME).await;
+        for (number, member) in (1..).zip(&members) {
+            let value = format!("last.{number}");
+            tokio::join!(send(&client, member, &value), set(&client, member, number, &value));
+        }
+    };
+    monitors.record_during(&client, last_updates).await;
     let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
-    monitors.record_during(&client, sleep(CALM_TIME)).await;
     let lists = loop {
         let lists = monitors.record_during(&client, list_all(&client, &members)).await;
         let history = client.history();

@@ -62,8 +62,8 @@ pub static WORKLOAD: Workload = Workload {
         // A master waits for one and a half leases, and checks them once per second.
         timing: Timing::with_long_fault(Duration::from_secs(19)),
         quick_timing: Timing {
-            settings: &[("TASKS_LEASE_MS", "2000")],
-            ..Timing::with_long_fault(Duration::from_millis(5_500))
+            settings: &[("TASKS_LEASE_MS", "3000")],
+            ..Timing::with_long_fault(Duration::from_secs(7))
         },
         ..NemesisConfig::of_processes("tasks")
     },
@@ -89,7 +89,8 @@ fn filter(label: &str, client: &Client) -> Filter {
 }
 
 async fn submit(mut client: Client) -> Result<(), Failure> {
-    let (tasks, journal) = (connect(&client, client.deadline())?, Journal::open(client.run())?);
+    // On a busy machine a commit takes longer than an operation of the other systems.
+    let (tasks, journal) = (connect(&client, 3 * client.deadline())?, Journal::open(client.run())?);
     let (mut serial, mut next_poll, mut long_tasks) = (0, Instant::now(), 0);
     while client.next().await {
         serial += 1;

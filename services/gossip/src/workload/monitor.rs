@@ -35,9 +35,13 @@ pub(super) struct Monitors {
 }
 
 /// Returns a client of one member.
-pub(super) fn connect(client: &Client, node: &Node) -> anyhow::Result<client::Client> {
+pub(super) fn connect(
+    client: &Client,
+    node: &Node,
+    deadline: Duration,
+) -> anyhow::Result<client::Client> {
     let address = std::slice::from_ref(&node.address);
-    AnyNode::new(client.connector(), address, client.deadline()).map(client::Client)
+    AnyNode::new(client.connector(), address, deadline).map(client::Client)
 }
 
 impl Monitors {
@@ -49,7 +53,8 @@ impl Monitors {
         let (sender, observations) = mpsc::channel(OBSERVATIONS_LIMIT);
         let (nodes, mut running) = (client.nodes("gossip-node"), JoinSet::new());
         for node in &nodes {
-            let (member, service) = (connect(client, node)?, node.service.clone());
+            let (member, service) =
+                (connect(client, node, client.deadline())?, node.service.clone());
             let monitor = Monitor { member, service, observations: sender.clone() };
             running.spawn(monitor.clone().watch_texts(format!("{}/", client.run())));
             running.spawn(monitor.poll_members(nodes.clone()));

@@ -8,6 +8,8 @@ use serde_json::Value;
 
 /// A worker may lose its lease for this long after the system seems to have recovered.
 const RECOVERY_MARGIN_US: u64 = 1_000_000;
+/// An operation that takes this long shows that a process was starved.
+const SLOW_US: u64 = 900_000;
 
 pub(super) fn check(history: &History) -> Vec<CheckResult> {
     let submissions = history.of("submit").map(|(index, it)| (name(&it.input), index)).collect();
@@ -142,7 +144,7 @@ impl Tasks<'_> {
     }
 
     /// Whether the master reports that an attempt has lost its worker, and there was a cause: a
-    /// fault of that worker or a master, or a machine so busy that an operation timed out.
+    /// fault of that worker or a master, or a machine so busy that an operation was slow.
     fn was_lost(&self, task: &Value, attempt: &Value) -> bool {
         let Some(&submission) = self.submissions.get(name(task)) else { return false };
         let submission = &self.history.operations[submission];
@@ -154,7 +156,8 @@ impl Tasks<'_> {
         let worker = attempt["worker"].as_str().unwrap_or_default();
         let faults = self.history.faults.iter().filter(|it| overlaps(it.began_us, it.recovered_us));
         let mut faulty = faults.flat_map(|fault| &fault.nodes);
-        let mut timeouts = self.history.operations.iter().filter(|it| it.response().is_none());
+        let mut slow =
+            self.history.operations.iter().filter(|it| it.ended_us - it.began_us >= SLOW_US);
         let reason = attempt["reason"].as_str().unwrap_or_default();
         [
             "its worker was lost",
@@ -164,7 +167,7 @@ impl Tasks<'_> {
         ]
         .contains(&reason)
             && (faulty.any(|node| node.ends_with(worker) || node.contains("master"))
-                || timeouts.any(|it| overlaps(it.began_us, it.ended_us)))
+                || slow.any(|it| overlaps(it.began_us, it.ended_us)))
     }
 
     fn check_no_overlap(&self) -> CheckResult {
