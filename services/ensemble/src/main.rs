@@ -21,6 +21,9 @@ use crate::commands::Cli;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if let Some(code) = chassis::platform::shim::run_if_terminal_shim() {
+        return code;
+    }
     match Cli::parse().run() {
         Ok(code) => code,
         // The reader closed the pipe, as in `ensemble logs | head`.

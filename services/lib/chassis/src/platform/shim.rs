@@ -5,7 +5,8 @@
 //! longer renews the lease. The lease covers the case that this process is paused.
 //!
 //! It is the same program, started with the argument `shim`. Requests and results are one JSON
-//! object per line. Its standard output and error are those of the command.
+//! object per line. Its standard output and error are those of the command. A
+//! [`TerminalShim`] runs one command that also shares the standard input and the terminal.
 
 #[cfg(unix)]
 mod unix;
@@ -28,6 +29,9 @@ pub use self::windows::*;
 
 /// The argument that makes a role's binary a shim.
 pub(crate) const ARGUMENT: &str = "shim";
+/// The first argument of a [`TerminalShim`]. The command follows it.
+#[cfg(unix)]
+const TERMINAL_ARGUMENT: &str = "terminal-shim";
 /// How often the deadlines of a running command are checked. The clock may jump forwards while the
 /// machine sleeps, so one long sleep is not enough.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -43,6 +47,8 @@ pub enum ShimRequest {
     Renew(u64),
     /// Stop the command.
     Stop,
+    /// Send SIGINT to the command, as Ctrl-C does.
+    Interrupt,
 }
 
 /// A command to run. Its limits of memory and processes also apply to later commands of the

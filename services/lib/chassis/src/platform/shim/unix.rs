@@ -1,10 +1,13 @@
 //! The shim on Linux and macOS. It runs one command after the other, each in a process group of
 //! its own. Its standard input is a socket for requests and results.
 
+mod terminal;
+
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::PathBuf;
 use std::process::{Child, ExitCode, ExitStatus};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,6 +23,8 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 
+use self::terminal::Terminal;
+pub use self::terminal::{TerminalShim, run_if_terminal_shim};
 use super::{CHECK_INTERVAL, Cause, Event, Launch, Output, PIPE_BYTES, ShimRequest, json_line};
 
 /// The shell for command lines.
@@ -55,10 +60,7 @@ impl Shim {
         let ((output, output_end), (error, error_end)) = (io::pipe()?, io::pipe()?);
         let receiver = pipe::Receiver::from_owned_fd;
         let pipes = [receiver(output.into())?, receiver(error.into())?];
-        let program = env::current_exe()?;
-        // An upgrade may have replaced the file. Linux can still run the old one.
-        let mut command =
-            super::command(if program.exists() { program } else { "/proc/self/exe".into() });
+        let mut command = super::command(own_program()?);
         // Otherwise mimalloc maps a gigabyte at once, which counts towards the limit of memory.
         command.env("MIMALLOC_ARENA_EAGER_COMMIT", "0");
         command.stdin(OwnedFd::from(shim_end)).stdout(output_end).stderr(error_end);
@@ -117,6 +119,12 @@ impl Shim {
         });
         killing.await.expect("it does not panic");
     }
+}
+
+fn own_program() -> io::Result<PathBuf> {
+    let program = env::current_exe()?;
+    // An upgrade may have replaced the file. Linux can still run the old one.
+    Ok(if program.exists() { program } else { "/proc/self/exe".into() })
 }
 
 /// Lets all commands inherit a file, so that its lock lasts until the last of them has ended.
@@ -179,22 +187,22 @@ pub fn hide_from_children() {
 
 /// The `main` of a shim.
 pub(crate) fn run() -> ExitCode {
-    let serve = || -> io::Result<()> {
-        // Signals of the terminal are for the parent alone.
-        setsid()?;
-        adopt_orphans();
-        let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let (commands, receiver) = sync_channel(1);
-        let (current, requests) = (Arc::new(Current::default()), socket.try_clone()?);
-        let controlled = current.clone();
-        thread::Builder::new().spawn(move || controlled.control(requests, &commands))?;
-        current.serve(socket, &receiver)
-    };
-    match serve() {
+    // Signals of the terminal are for the parent alone.
+    match setsid().map_err(io::Error::from).and_then(|_| serve(Current::default())) {
         Ok(()) => ExitCode::SUCCESS,
         // Only the parent could read the reason, and it is gone or sees the socket close.
         Err(_) => ExitCode::FAILURE,
     }
+}
+
+fn serve(current: Current) -> io::Result<()> {
+    adopt_orphans();
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let (commands, receiver) = sync_channel(1);
+    let (current, requests) = (Arc::new(current), socket.try_clone()?);
+    let controlled = current.clone();
+    thread::Builder::new().spawn(move || controlled.control(requests, &commands))?;
+    current.serve(socket, &receiver)
 }
 
 /// A command that was started, or could not be.
@@ -202,7 +210,11 @@ type Started = (Launch, io::Result<Child>);
 
 /// The command that runs now, which one thread starts and stops and another one waits for.
 #[derive(Default)]
-struct Current(Mutex<State>);
+struct Current {
+    state: Mutex<State>,
+    /// Used only while the state is locked, because the shim may then be in the command's group.
+    terminal: Option<Terminal>,
+}
 
 #[derive(Default)]
 struct State {
@@ -255,7 +267,7 @@ impl State {
 
 impl Current {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("not poisoned")
+        self.state.lock().expect("not poisoned")
     }
 
     /// Executes requests until the parent closes the socket, and then stops the command.
@@ -277,6 +289,9 @@ impl Current {
             }
             let mut state = self.state();
             state.check();
+            if let (Some(terminal), Some(group)) = (&self.terminal, state.group) {
+                terminal.resume(group);
+            }
             let is_busy = state.lease_end > 0;
             if is_busy != has_read_timeout {
                 has_read_timeout = is_busy;
@@ -294,14 +309,19 @@ impl Current {
         match request {
             ShimRequest::Run(launch) => {
                 let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms() + limit);
+                let mut state = self.state();
                 // The parent may have been paused since it checked the lease.
                 let stopped = (launch.lease_end <= clock_ms()).then_some(Cause::Lease);
-                let child =
-                    stopped.map_or_else(|| start(&launch), |_| Err(ErrorKind::TimedOut.into()));
+                let child = match (stopped, &self.terminal) {
+                    (Some(_), _) => Err(ErrorKind::TimedOut.into()),
+                    (None, Some(terminal)) => terminal.start(&launch),
+                    (None, None) => start(&launch),
+                };
                 let group = child.as_ref().ok().map(Pid::from_child);
                 let Launch { lease_end, grace_ms, .. } = launch;
-                *self.state() =
+                *state =
                     State { group, lease_end, grace_ms, time_limit_end, stopped, kill_at: None };
+                drop(state);
                 // The other thread receives until this one ends.
                 let _ = commands.send((launch, child));
             }
@@ -319,6 +339,7 @@ impl Current {
                 let grace_ms = state.grace_ms;
                 state.stop(Cause::StopRequest, grace_ms);
             }
+            ShimRequest::Interrupt => self.state().signal(Signal::INT),
         }
     }
 
@@ -338,9 +359,14 @@ impl Current {
         // The command remains a zombie until `wait`, so its group is certainly still its own.
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         while matches!(waitid(WaitId::Pid(group), options), Err(Errno::INTR)) {}
-        if self.state().stopped.is_none() {
+        let state = self.state();
+        if let Some(terminal) = &self.terminal {
+            terminal.release(group);
+        }
+        if state.stopped.is_none() {
             let _ = kill_process_group(group, Signal::KILL);
         }
+        drop(state);
         let status = child.wait()?;
         // After SIGTERM the rest of the group has the same grace period as the command.
         while matches!(waitpgid(group, WaitOptions::empty()), Ok(_) | Err(Errno::INTR)) {}

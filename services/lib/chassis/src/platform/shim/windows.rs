@@ -2,6 +2,7 @@
 //! process can start outside the job. Windows kills all processes of the job when the shim exits or
 //! crashes. It reads requests from standard input, and writes the result to a named pipe.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write as _};
 use std::os::windows::process::CommandExt as _;
@@ -19,8 +20,9 @@ use tokio::process::{Child, ChildStdin};
 use super::{
     CHECK_INTERVAL, Cause, CommandExit, Event, Launch, Output, PIPE_BYTES, ShimRequest, json_line,
 };
+use crate::platform::Signal;
 use crate::platform::windows::{
-    KILLED, detach_from_terminal, end_children_with_this_process, join_new_job,
+    KILLED, detach_from_terminal, end_children_with_this_process, join_new_job, send_signal,
 };
 use crate::process::random::secret;
 use crate::process::settings::Environment;
@@ -93,6 +95,68 @@ impl Shim {
         // It may have exited already.
         let _ = self.child.kill().await;
     }
+}
+
+/// A command that shares the console of its caller. On Windows the caller supervises it itself, and
+/// a job object kills what is left of the command when the caller exits.
+#[derive(Debug)]
+pub struct TerminalShim {
+    child: Child,
+    lease_end: u64,
+    stopped: Option<Cause>,
+}
+
+impl TerminalShim {
+    /// Starts a command with these additional variables. It may run until `lease_end`, a time of
+    /// [`clock_ms`]. Windows has no grace period.
+    pub fn start(
+        words: &[OsString],
+        variables: &[(&str, String)],
+        lease_end: u64,
+        _grace_ms: u64,
+    ) -> io::Result<Self> {
+        let (name, arguments) = words.split_first().ok_or(ErrorKind::NotFound)?;
+        end_children_with_this_process();
+        let mut command = tokio::process::Command::new(name);
+        command.args(arguments).envs(variables.iter().cloned()).kill_on_drop(true);
+        Ok(Self { child: command.spawn()?, lease_end, stopped: None })
+    }
+
+    /// Executes a request.
+    pub fn send(&mut self, request: &ShimRequest) {
+        match request {
+            ShimRequest::Renew(lease_end) => self.lease_end = *lease_end,
+            ShimRequest::Stop => self.stop(Cause::StopRequest),
+            // The console sends Ctrl-C to the command.
+            ShimRequest::Run(_) | ShimRequest::Interrupt => (),
+        }
+    }
+
+    fn stop(&mut self, cause: Cause) {
+        if let Some(pid) = self.child.id().filter(|_| self.stopped.is_none()) {
+            self.stopped = Some(cause);
+            // The command may have just exited.
+            let _ = send_signal(pid, Signal::Terminate);
+        }
+    }
+
+    /// Waits until the command has exited. It is cancel safe.
+    pub async fn exit(&mut self) -> io::Result<CommandExit> {
+        loop {
+            if self.lease_end <= clock_ms() {
+                self.stop(Cause::Lease);
+            }
+            if let Ok(status) = tokio::time::timeout(CHECK_INTERVAL, self.child.wait()).await {
+                let code = status?.code().unwrap_or(KILLED);
+                return Ok(CommandExit { code, stopped: self.stopped, failure: None });
+            }
+        }
+    }
+}
+
+/// Returns `None`, because a [`TerminalShim`] needs no process on Windows.
+pub fn run_if_terminal_shim() -> Option<ExitCode> {
+    None
 }
 
 /// Returns `None` when standard output and error are both closed.

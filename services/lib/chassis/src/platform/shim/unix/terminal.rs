@@ -1,0 +1,182 @@
+//! A shim for one command that uses the standard input, the output and the terminal of its caller.
+//!
+//! The command has a process group of its own, and only the foreground group of a terminal may read
+//! from it. So the shim lends the terminal to the command: at once if the standard input and output
+//! are the terminal, and otherwise when the command is stopped for using it. It undoes Ctrl-Z,
+//! because the caller would go on waiting for a command that its shell cannot resume.
+
+use std::env;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut, IsTerminal as _, Write as _};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, ExitCode};
+
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, getpgid, getppid, kill_process_group, setpgid, waitid,
+};
+use rustix::termios::{tcgetpgrp, tcsetpgrp};
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+
+use super::super::{CommandExit, Launch, ShimRequest, TERMINAL_ARGUMENT, json_line};
+use super::{Current, adopt_orphans, clock_ms, kill_orphans, own_program, serve};
+
+/// A command under a shim, as its caller uses it. Dropping it kills the command.
+#[derive(Debug)]
+pub struct TerminalShim {
+    child: Child,
+    requests: UnixStream,
+    results: Lines<BufReader<tokio::net::UnixStream>>,
+}
+
+impl TerminalShim {
+    /// Starts a command with these additional variables. It may run until `lease_end`, a time of
+    /// [`clock_ms`], and has `grace_ms` between SIGTERM and SIGKILL.
+    pub fn start(
+        words: &[OsString],
+        variables: &[(&str, String)],
+        lease_end: u64,
+        grace_ms: u64,
+    ) -> io::Result<Self> {
+        let (mut requests, shim_end) = UnixStream::pair()?;
+        send_stdin(&requests)?;
+        let arguments = words.iter().take(1).map(|name| name.display().to_string()).collect();
+        let launch = Launch { arguments, lease_end, grace_ms, ..Launch::default() };
+        requests.write_all(&json_line(&ShimRequest::Run(launch))?)?;
+        requests.set_nonblocking(true)?;
+        let results = BufReader::new(tokio::net::UnixStream::from_std(requests.try_clone()?)?);
+        adopt_orphans();
+        let mut command = Command::new(own_program()?);
+        command.arg(TERMINAL_ARGUMENT).args(words).envs(variables.iter().cloned());
+        // In a group of its own, the shim survives a signal to the job of its caller.
+        let child = command.stdin(OwnedFd::from(shim_end)).process_group(0).spawn()?;
+        Ok(Self { child, requests, results: results.lines() })
+    }
+
+    /// Sends a request.
+    pub fn send(&mut self, request: &ShimRequest) {
+        // If this fails, the shim has died, which `exit` reports, or its lease expires.
+        let _ = json_line(request).and_then(|line| self.requests.write_all(&line));
+    }
+
+    /// Waits until no process of the command is left. It is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// The shim has died. On Linux, the processes of the command are then killed from here.
+    pub async fn exit(&mut self) -> io::Result<CommandExit> {
+        let line = self.results.next_line().await;
+        // The shim has nothing more to do.
+        let _ = self.child.kill();
+        self.child.wait()?;
+        if let Ok(Some(line)) = line {
+            return Ok(serde_json::from_str(&line)?);
+        }
+        kill_orphans(&[])?;
+        Err(io::Error::other("the shim of the command has died"))
+    }
+}
+
+/// The standard input of the shim is the socket, so that of the command is sent through it.
+fn send_stdin(socket: &UnixStream) -> io::Result<()> {
+    let stdin = io::stdin();
+    let (files, mut space) =
+        ([stdin.as_fd()], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&files));
+    sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+    Ok(())
+}
+
+fn receive_stdin() -> io::Result<OwnedFd> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(io::stdin(), &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::empty())?;
+    let Some(RecvAncillaryMessage::ScmRights(mut files)) = control.drain().next() else {
+        return Err(ErrorKind::InvalidInput.into());
+    };
+    let stdin = files.next().ok_or(ErrorKind::InvalidInput)?;
+    fcntl_setfd(&stdin, FdFlags::CLOEXEC)?;
+    Ok(stdin)
+}
+
+/// The `main` of the shim, if this process was started by [`TerminalShim::start`].
+pub fn run_if_terminal_shim() -> Option<ExitCode> {
+    env::args_os().nth(1).filter(|argument| argument == TERMINAL_ARGUMENT)?;
+    let run = || {
+        let (stdin, caller) = (receive_stdin()?, getpgid(getppid())?);
+        let terminal = Terminal { stdin, caller, device: File::open("/dev/tty").ok() };
+        serve(Current { terminal: Some(terminal), ..Current::default() })
+    };
+    // Only the caller could read the reason, and it is gone or sees the socket close.
+    Some(run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))
+}
+
+/// What the command shares with the caller.
+pub(super) struct Terminal {
+    stdin: OwnedFd,
+    /// The process group of the caller.
+    caller: Pid,
+    /// The controlling terminal, if there is one.
+    device: Option<File>,
+}
+
+impl Terminal {
+    /// Starts the command that the arguments of this process name.
+    pub(super) fn start(&self, launch: &Launch) -> io::Result<Child> {
+        if launch.lease_end <= clock_ms() {
+            return Err(io::Error::other("its lease has ended"));
+        }
+        let mut words = env::args_os().skip(2);
+        let mut command = Command::new(words.next().ok_or(ErrorKind::NotFound)?);
+        let child = command.args(words).stdin(self.stdin.try_clone()?).process_group(0).spawn()?;
+        if self.stdin.is_terminal() && io::stdout().is_terminal() {
+            self.hand_over(self.caller, Pid::from_child(&child));
+        }
+        Ok(child)
+    }
+
+    /// Resumes a command that the terminal has stopped, once it can be in the foreground.
+    pub(super) fn resume(&self, group: Pid) {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(group), options).ok().flatten();
+        let signal = status.and_then(|status| status.stopping_signal());
+        if signal.is_some_and(|signal| signal != Signal::STOP.as_raw()) {
+            self.hand_over(self.caller, group);
+            if self.foreground() == Some(group) {
+                // The command may have just been killed.
+                let _ = kill_process_group(group, Signal::CONT);
+            }
+        }
+    }
+
+    /// Gives the terminal back to the caller.
+    pub(super) fn release(&self, group: Pid) {
+        self.hand_over(group, self.caller);
+    }
+
+    fn foreground(&self) -> Option<Pid> {
+        tcgetpgrp(self.device.as_ref()?).ok()
+    }
+
+    /// Moves the terminal from one process group to another. A process outside the foreground group
+    /// would be stopped for that, so the shim joins the group for a moment.
+    fn hand_over(&self, from: Pid, to: Pid) {
+        if let Some(device) = self.device.as_ref().filter(|_| self.foreground() == Some(from))
+            && setpgid(None, Some(from)).is_ok()
+        {
+            // Fails if the other group has ended. The user's shell then takes the terminal.
+            let _ = tcsetpgrp(device, to);
+            // A process can always lead a group of its own.
+            let _ = setpgid(None, None);
+        }
+    }
+}
