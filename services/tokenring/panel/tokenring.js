@@ -109,7 +109,9 @@ function ring(nodes) {
   members.sort((a, b) => order.indexOf(a.node.name) - order.indexOf(b.node.name));
   return members.map((member) => {
     const waiting = number(member.view.waiting);
-    const role = member.view.lock ? "holds the lock" : waiting > 0 ? some(waiting, "client") : "";
+    let role = waiting > 0 ? some(waiting, "client") : "";
+    if (member.view.lock) role = "holds the lock";
+    if (member.view.is_ready === false) role = "no majority";
     return { ...member, role };
   });
 }

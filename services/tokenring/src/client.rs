@@ -17,6 +17,7 @@
 //! ```
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -27,18 +28,22 @@ use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_client::LockServiceClient;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 use tonic_types::StatusExt as _;
 
-use crate::{DEFAULT_LEASE, TAKEN};
+use crate::{DEFAULT_LEASE, NO_MAJORITY, TAKEN};
 
 /// Extra time in which the node can report that the wait for the lock has timed out.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
-const UNLOCK_DEADLINE: Duration = Duration::from_secs(5);
+const MIN_UNLOCK_DEADLINE: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often a waiting client checks that it has a connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a waiting client checks that its node responds.
+const PING_INTERVAL: Duration = Duration::from_millis(500);
+/// A waiting client leaves a node that does not respond for this long.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client of the ring. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -53,7 +58,8 @@ pub struct Client {
 pub struct LockOptions {
     /// The purpose of the lock, shown to observers: at most 200 bytes.
     pub label: String,
-    /// The lock is revoked when this client has not renewed it for this long.
+    /// The lock is revoked when this client has not renewed it for this long. The node shortens it
+    /// to the token timeout of the ring.
     pub lease: Duration,
     /// How long to wait for the lock.
     pub wait: Duration,
@@ -75,6 +81,8 @@ pub enum LockError {
     Taken,
     /// The lock did not become free in time.
     TimedOut,
+    /// The wait has ended at a node that is in contact with no majority of the ring.
+    NoMajority,
     /// No node responds, or the node rejects the request.
     Failed(CallError),
 }
@@ -84,6 +92,7 @@ impl fmt::Display for LockError {
         match self {
             Self::Taken => f.write_str("another client holds the lock"),
             Self::TimedOut => f.write_str("the lock did not become free in time"),
+            Self::NoMajority => f.write_str("no majority of the ring can be reached"),
             Self::Failed(error) => error.fmt(f),
         }
     }
@@ -97,9 +106,12 @@ impl From<CallError> for LockError {
         if status.code() == Code::DeadlineExceeded {
             return Self::TimedOut;
         }
-        let is_taken = status.get_details_error_info().is_some_and(|info| info.reason == TAKEN);
-        if is_taken { Self::Taken } else { Self::Failed(error) }
+        if has_reason(status, TAKEN) { Self::Taken } else { Self::Failed(error) }
     }
+}
+
+fn has_reason(status: &Status, reason: &str) -> bool {
+    status.get_details_error_info().is_some_and(|info| info.reason == reason)
 }
 
 impl Client {
@@ -118,7 +130,7 @@ impl Client {
         Ok(Self { nodes, shell_lock: Arc::default() })
     }
 
-    /// Waits for the lock. If the node fails meanwhile, waits at another one.
+    /// Waits for the lock. If the node fails, freezes or loses its majority, waits at another one.
     ///
     /// # Errors
     ///
@@ -131,20 +143,33 @@ impl Client {
             wait_ms: 0,
         };
         let nodes = self.nodes.with_deadline(options.wait + RESPONSE_MARGIN);
+        let lacks_majority = AtomicBool::new(false);
         let locked = nodes.call(|channel, time_left| {
-            let wait = time_left.saturating_sub(RESPONSE_MARGIN).as_millis().max(1);
-            let wait_ms = u32::try_from(wait).unwrap_or(u32::MAX);
+            let wait = time_left.saturating_sub(RESPONSE_MARGIN);
+            let wait_ms = u32::try_from(wait.as_millis().max(1)).unwrap_or(u32::MAX);
             let request = request(pb::LockRequest { wait_ms, ..message.clone() }, time_left);
+            let (client, lacks_majority) = (LockServiceClient::new(channel), &lacks_majority);
             async move {
-                let response = LockServiceClient::new(channel.clone()).lock(request).await?;
-                Ok(Response::new((response.into_inner(), channel)))
+                if wait.is_zero() && lacks_majority.load(Ordering::Relaxed) {
+                    return Err(Status::deadline_exceeded(NO_MAJORITY));
+                }
+                let locked = tokio::select! {
+                    locked = acquire(client.clone(), request) => locked,
+                    status = unresponsive(client) => Err(status),
+                };
+                let is_minority = locked.as_ref().is_err_and(|it| has_reason(it, NO_MAJORITY));
+                lacks_majority.store(is_minority, Ordering::Relaxed);
+                locked.map(Response::new)
             }
         });
-        let (lock, channel) = tokio::select! {
-            locked = locked => locked?,
-            error = self.unreachable() => return Err(error.into()),
+        let locked = tokio::select! {
+            locked = locked => locked,
+            error = self.unreachable() => Err(error),
         };
-        Ok(Guard::new(&lock, channel))
+        locked.map_err(|error| match lacks_majority.load(Ordering::Relaxed) {
+            true => LockError::NoMajority,
+            false => error.into(),
+        })
     }
 
     /// Returns once no node has accepted a connection for the duration of the deadline.
@@ -157,16 +182,77 @@ impl Client {
         }
     }
 
-    /// Creates the token if there is none. Returns the current fencing token.
+    /// Lets a new ring create its token without waiting for missing nodes. Returns the current
+    /// fencing token.
     ///
     /// # Errors
     ///
-    /// No node responds.
+    /// No node responds, or no majority runs.
     pub async fn start(&self) -> Result<u64, CallError> {
         let started = self.nodes.call(|channel, time_left| async move {
             LockServiceClient::new(channel).start(request(pb::StartRequest {}, time_left)).await
         });
         Ok(started.await?.fencing_token)
+    }
+}
+
+/// Waits for the lock at one node.
+async fn acquire(
+    mut client: LockServiceClient<Channel>,
+    message: tonic::Request<pb::LockRequest>,
+) -> Result<Guard, Status> {
+    let sent = Instant::now();
+    let pb::LockResponse { fencing_token, lease_ms, waited_ms } =
+        client.lock(message).await?.into_inner();
+    let mut lease = Lease { valid_until: sent, length: Duration::ZERO, lost: None };
+    lease.extend(sent, waited_ms, lease_ms);
+    // After a long wait, the margin for clock drift has used up the lease.
+    if lease.valid_until < Instant::now() + lease.length / 2 {
+        let (sent, message) = (Instant::now(), pb::RenewRequest { fencing_token, wait_ms: 0 });
+        if let Ok(renewed) = client.renew(request(message, PING_TIMEOUT)).await {
+            lease.extend(sent, renewed.get_ref().waited_ms, renewed.get_ref().lease_ms);
+        }
+    }
+    let guard = Guard::new(fencing_token, lease, client);
+    match guard.is_held() {
+        true => Ok(guard),
+        false => Err(Status::unavailable("the lease of the lock ended before it arrived")),
+    }
+}
+
+/// Returns once a node has stopped responding, because a frozen one keeps its connections open.
+async fn unresponsive(mut client: LockServiceClient<Channel>) -> Status {
+    loop {
+        sleep(PING_INTERVAL).await;
+        // No lock has the fencing token 0, so this changes nothing.
+        if timeout(PING_TIMEOUT, client.renew(pb::RenewRequest::default())).await.is_err() {
+            return Status::unavailable(format!("no response within {PING_TIMEOUT:?}"));
+        }
+    }
+}
+
+/// The lease of a lock, on the client's clock.
+#[derive(Clone, Debug)]
+pub(crate) struct Lease {
+    /// No other client gets the lock before this time.
+    pub(crate) valid_until: Instant,
+    /// The longest lease that the node has given.
+    pub(crate) length: Duration,
+    /// Why the lease is no longer renewed.
+    pub(crate) lost: Option<String>,
+}
+
+impl Lease {
+    /// Counts from the request, because the response may have been delayed for any time.
+    fn extend(&mut self, sent: Instant, waited_ms: u64, lease_ms: u32) {
+        let length = Duration::from_millis(lease_ms.into());
+        self.valid_until = self.valid_until.max(sent + Duration::from_millis(waited_ms) + length);
+        self.length = self.length.max(length);
+    }
+
+    /// The time at which the lock counts as lost, so that its holder has time to stop.
+    fn give_up_at(&self) -> Instant {
+        self.valid_until - self.length / 4
     }
 }
 
@@ -176,18 +262,17 @@ pub struct Guard {
     fencing_token: u64,
     client: LockServiceClient<Channel>,
     renewal_task: JoinHandle<()>,
-    lost: watch::Receiver<Option<String>>,
-    is_released: bool,
+    pub(crate) lease: watch::Receiver<Lease>,
+    /// If false, the lock of a dropped guard lasts until its lease ends.
+    pub(crate) releases_on_drop: bool,
 }
 
 impl Guard {
-    fn new(lock: &pb::LockResponse, channel: Channel) -> Self {
-        let (fencing_token, client) = (lock.fencing_token, LockServiceClient::new(channel));
-        let lease = Duration::from_millis(lock.lease_ms.into());
-        let (sender, lost) = watch::channel(None);
-        let renewing = renew_until_lost(client.clone(), fencing_token, lease, sender);
+    fn new(fencing_token: u64, lease: Lease, client: LockServiceClient<Channel>) -> Self {
+        let (sender, lease) = watch::channel(lease);
+        let renewing = renew_until_lost(client.clone(), fencing_token, sender);
         let renewal_task = tokio::spawn(Span::unsampled().scope(renewing));
-        Self { fencing_token, client, renewal_task, lost, is_released: false }
+        Self { fencing_token, client, renewal_task, lease, releases_on_drop: true }
     }
 
     /// Returns the fencing token, which increases from lock to lock. Send it with each request to
@@ -196,15 +281,23 @@ impl Guard {
         self.fencing_token
     }
 
-    pub(crate) fn is_held(&self) -> bool {
-        self.lost.borrow().is_none()
+    /// Returns the time before which no other client gets the lock, whatever happens to the nodes.
+    /// It moves forward with each renewal.
+    pub fn valid_until(&self) -> Instant {
+        self.lease.borrow().valid_until
     }
 
-    /// Waits until the lock is lost. Returns the reason.
+    pub(crate) fn is_held(&self) -> bool {
+        let lease = self.lease.borrow();
+        lease.lost.is_none() && Instant::now() < lease.give_up_at()
+    }
+
+    /// Waits until the lock can no longer be renewed, and returns the reason. The work must then
+    /// stop before [`Self::valid_until`], which is about a quarter of the lease away.
     pub async fn lost(&self) -> String {
-        let mut lost = self.lost.clone();
-        match lost.wait_for(Option::is_some).await {
-            Ok(reason) => reason.clone().unwrap_or_default(),
+        let mut lease = self.lease.clone();
+        match lease.wait_for(|lease| lease.lost.is_some()).await {
+            Ok(lease) => lease.lost.clone().unwrap_or_default(),
             Err(_) => "its renewal has ended".to_owned(),
         }
     }
@@ -220,17 +313,21 @@ impl Guard {
     }
 
     fn release(&mut self) -> impl Future<Output = Result<(), Status>> + Send + use<> {
-        self.is_released = true;
+        self.releases_on_drop = false;
         self.renewal_task.abort();
         let (mut client, message) =
             (self.client.clone(), pb::UnlockRequest { fencing_token: self.fencing_token });
-        async move { client.unlock(request(message, UNLOCK_DEADLINE)).await.map(drop) }
+        // After the lease, the lock is free anyway.
+        let left = self.valid_until().saturating_duration_since(Instant::now());
+        let deadline = left.max(MIN_UNLOCK_DEADLINE);
+        async move { client.unlock(request(message, deadline)).await.map(drop) }
     }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if !self.is_released
+        self.renewal_task.abort();
+        if self.releases_on_drop
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             // If this fails, the lock is revoked soon, because it is no longer renewed.
@@ -239,23 +336,25 @@ impl Drop for Guard {
     }
 }
 
-/// Renews a lock until it is lost. The node responds to a renewal after a third of the lease (a
+/// Renews a lock until it is lost. The node responds to a renewal after an eighth of the lease (a
 /// long poll), or as soon as it revokes the lock.
 async fn renew_until_lost(
     mut client: LockServiceClient<Channel>,
     fencing_token: u64,
-    lease: Duration,
-    lost: watch::Sender<Option<String>>,
+    lease: watch::Sender<Lease>,
 ) {
-    let mut valid_until = Instant::now() + lease;
     // A lock that is released soon needs no renewal.
-    sleep(lease / 20).await;
-    let wait_ms = lease.as_millis() as u32 / 3;
+    let first_delay = lease.borrow().length / 20;
+    sleep(first_delay).await;
     let reason = loop {
-        let sent = Instant::now();
-        let renewal = client.renew(request(pb::RenewRequest { fencing_token, wait_ms }, lease));
-        match timeout_at(valid_until, renewal).await {
-            Ok(Ok(_)) => valid_until = sent + lease,
+        let (length, give_up_at) = (lease.borrow().length, lease.borrow().give_up_at());
+        let (sent, wait_ms) = (Instant::now(), length.as_millis() as u32 / 8);
+        let renewal = client.renew(request(pb::RenewRequest { fencing_token, wait_ms }, length));
+        match timeout_at(give_up_at, renewal).await {
+            Ok(Ok(renewed)) => {
+                let pb::RenewResponse { lease_ms, waited_ms } = renewed.into_inner();
+                lease.send_modify(|lease| lease.extend(sent, waited_ms, lease_ms));
+            }
             Ok(Err(status)) => match transport_error(&status) {
                 // The connection failed, but the node may still be running.
                 Some(TransportError::Broken | TransportError::TimedOut) => sleep(RETRY_DELAY).await,
@@ -264,8 +363,8 @@ async fn renew_until_lost(
                 }
                 None => break status.message().to_owned(),
             },
-            Err(_) => break format!("its node did not respond for {lease:?}"),
+            Err(_) => break "its node does not respond, or hears no majority".to_owned(),
         }
     };
-    lost.send_replace(Some(reason));
+    lease.send_modify(|lease| lease.lost = Some(reason));
 }

@@ -1,15 +1,16 @@
 //! `ensemble tokenring …`, in the terminal, the shell and the console.
 
 use std::ffi::OsString;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use chassis::platform::shim::Cause;
 use clap::Parser;
 use command::bytes::escape;
 use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage};
 use serde_json::{Value, json};
 
 use crate::PANEL;
-use crate::client::{Client, Guard, LockError, LockOptions};
+use crate::client::{Client, Guard, Lease, LockError, LockOptions};
 
 /// The commands of the lock.
 pub static COMMANDS: Commands = Commands::of::<TokenRing>();
@@ -35,7 +36,7 @@ enum TokenRing {
     Lock(Lock),
     /// Release the lock that this shell has taken
     Unlock,
-    /// Create the token if there is none, without waiting for the ring to do it
+    /// Start the token of a new ring as soon as a majority runs, and wait for it
     Start,
     /// Show the nodes, the token and who has the lock
     Status,
@@ -44,8 +45,9 @@ enum TokenRing {
 
 /// Wait for the lock, run a command, and release the lock
 ///
-/// The command gets the fencing token in ENSEMBLE_FENCE, and SIGTERM if the lock is lost. Without
-/// a command, the lock is held until Ctrl-C, or until `unlock` in a shell.
+/// The command gets the fencing token in ENSEMBLE_FENCE. If the lock is lost, its process group
+/// gets SIGTERM, and SIGKILL before another client gets the lock. Without a command, the lock is
+/// held until Ctrl-C, or until `unlock` in a shell.
 #[derive(Debug, clap::Args)]
 struct Lock {
     /// Fail at once if another client holds the lock
@@ -110,6 +112,9 @@ impl Lock {
         let guard = locked.map_err(|error| match error {
             LockError::Failed(error) => error.into(),
             LockError::Taken | LockError::TimedOut => Failure::from(error).code(NOT_LOCKED),
+            LockError::NoMajority => {
+                Failure::from(error).remedy("see `ensemble tokenring status`").code(NOT_LOCKED)
+            }
         })?;
         if !self.command.is_empty() {
             return run_locked(session, guard, &self.command).await;
@@ -125,7 +130,11 @@ impl Lock {
         }
         tokio::select! {
             () = session.interrupted() => Ok(guard.unlock().await?),
-            reason = guard.lost() => Err(lost(&reason)),
+            reason = guard.lost() => {
+                // A stopping node waits for this.
+                let _ = guard.unlock().await;
+                Err(lost(&reason))
+            }
         }
     }
 }
@@ -134,26 +143,60 @@ fn lost(reason: &str) -> Failure {
     Failure::new(format!("the lock is lost: {reason}")).code(NOT_LOCKED)
 }
 
+/// Returns when a program gets SIGKILL, so that it is dead when the lease ends.
+fn kill_time(lease: &Lease) -> Instant {
+    (lease.valid_until - lease.length / 8).into_std()
+}
+
 /// Runs a program while the lock is held. Returns its exit code as a failure, unless it is 0.
-async fn run_locked(session: &Session, guard: Guard, words: &[OsString]) -> Result<(), Failure> {
+async fn run_locked(
+    session: &Session,
+    mut guard: Guard,
+    words: &[OsString],
+) -> Result<(), Failure> {
     let variables = [("ENSEMBLE_FENCE", guard.fencing_token().to_string())];
-    let mut program = session.start_program(words, &variables)?;
-    let code = loop {
+    let mut lease = guard.lease.clone();
+    let kill_at = kill_time(&lease.borrow_and_update());
+    let mut program = match session.start_program(words, &variables, kill_at) {
+        Ok(program) => program,
+        Err(failure) => {
+            unlock(session, guard).await;
+            return Err(failure);
+        }
+    };
+    // If this command is cancelled, the program needs a moment to die.
+    guard.releases_on_drop = false;
+    let mut lost_reason = None;
+    let exit = loop {
         tokio::select! {
-            code = program.ended() => break code?,
-            // The terminal sends Ctrl-C to the program, which decides what it means.
+            exit = program.ended() => break exit?,
+            // The program gets Ctrl-C, and decides what it means.
             () = session.interrupted() => (),
-            reason = guard.lost() => {
+            Ok(()) = lease.changed() => program.renew(kill_time(&lease.borrow())),
+            reason = guard.lost(), if lost_reason.is_none() => {
                 program.terminate();
-                program.ended().await?;
-                return Err(lost(&reason));
+                lost_reason = Some(reason);
             }
         }
     };
+    let has_expired = exit.stopped == Some(Cause::Lease);
+    if let Some(reason) = lost_reason.or(has_expired.then(|| "its lease has ended".to_owned())) {
+        // A stopping node waits for this. Otherwise it fails, and the lease ends by itself.
+        let _ = guard.unlock().await;
+        return Err(lost(&reason));
+    }
+    unlock(session, guard).await;
+    match (u8::try_from(exit.code).unwrap_or(u8::MAX), exit.failure) {
+        (0, _) => Ok(()),
+        (code, Some(failure)) => Err(Failure::new(failure).code(code)),
+        (code, None) => Err(Failure::silent(code)),
+    }
+}
+
+async fn unlock(session: &Session, guard: Guard) {
     if let Err(error) = guard.unlock().await {
         session.progress(format!("the lock was not released: {error:#}")).await;
     }
-    if code == 0 { Ok(()) } else { Err(Failure::silent(code)) }
 }
 
 /// Prints one row for each node.
@@ -168,14 +211,18 @@ async fn status(session: &Session) -> Result<(), Failure> {
             table.row([id, address, no_response, "".into(), "".into(), "".into()]);
             continue;
         };
-        let has_token = view["has_token"] == true;
+        let token = match (view["is_ready"] == true, view["has_token"] == true) {
+            (false, _) => Cell::painted("no majority", Colour::Red),
+            (true, true) => Cell::painted("here", Colour::Green),
+            (true, false) => "".into(),
+        };
         let lock = view["lock"].as_object();
         let lock =
             lock.map(|lock| format!("{} {}", text(&lock["fencing_token"]), text(&lock["label"])));
         table.row([
             text(&view["name"]).into(),
             (&node.address).into(),
-            if has_token { Cell::painted("here", Colour::Green) } else { "".into() },
+            token,
             text(&view["fencing_token"]).into(),
             text(&view["waiting"]).into(),
             Cell::painted(escape(lock.unwrap_or_default().as_bytes()), Colour::Yellow),

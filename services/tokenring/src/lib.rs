@@ -28,6 +28,8 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(5);
 const DOMAIN: &str = "ensemble.tokenring";
 /// The error reason when another client holds the lock.
 const TAKEN: &str = "TAKEN";
+/// The error reason when a node hears no majority.
+const NO_MAJORITY: &str = "NO_MAJORITY";
 /// The error reason when the lock is no longer held.
 const LOST: &str = "LOST";
 

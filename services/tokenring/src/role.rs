@@ -16,7 +16,7 @@ use crate::storage::Storage;
 use crate::{machines, prompt};
 
 /// The version of the peer protocol. Increase it when a message changes incompatibly.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// A machine that accepts no connection within this time is considered down.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 /// The time limit of a command that is typed in the terminal.
@@ -32,7 +32,7 @@ chassis::settings! {
         /// another running machine lies between the two.
         next: Option<String> = "",
         /// File of machines, `{"l1": "host:port", …}`, or the same as a list: `l1=host:port,…`.
-        /// The order must be the same everywhere: add new machines at the end. With a file, the
+        /// Names and order must be the same everywhere, and a majority must run. With a file, the
         /// node prints the token, and reads `start`, `lock` and `unlock` from standard input.
         machines: String = "machines.txt",
         /// Directory of the last round, which keeps a restarted node from reusing a fencing token.
@@ -41,10 +41,9 @@ chassis::settings! {
         ring: String = "tokenring",
         /// Time that an idle token stays at a node, and between announcements, in milliseconds.
         heartbeat_ms: u64 = "500",
-        /// Time without an announcement after which the token is regenerated, in milliseconds.
-        token_timeout_ms: u64 = "2000",
-        /// Time after which the token is regenerated if its holder is unreachable, in milliseconds.
-        grace_ms: u64 = "300",
+        /// Time without an announcement after which a majority regenerates the token, in
+        /// milliseconds. It is also the longest lease of a client.
+        token_timeout_ms: u64 = "4500",
     }
 }
 
@@ -84,25 +83,20 @@ fn config(settings: &Settings, machines: &[Peer]) -> anyhow::Result<Config> {
     if let Some(next) = &settings.next {
         find_machine(machines, next).with_context(|| format!("TOKENRING_NEXT={next}"))?;
     }
-    let Settings { heartbeat_ms, token_timeout_ms, grace_ms, .. } = *settings;
+    let Settings { heartbeat_ms, token_timeout_ms, .. } = *settings;
     ensure!(
         (10..=60_000).contains(&heartbeat_ms),
         "TOKENRING_HEARTBEAT_MS={heartbeat_ms}: 10 to 60,000"
     );
     ensure!(
-        (3 * heartbeat_ms..=600_000).contains(&token_timeout_ms),
-        "TOKENRING_TOKEN_TIMEOUT_MS={token_timeout_ms}: at least three times \
+        (6 * heartbeat_ms..=600_000).contains(&token_timeout_ms),
+        "TOKENRING_TOKEN_TIMEOUT_MS={token_timeout_ms}: at least six times \
          TOKENRING_HEARTBEAT_MS={heartbeat_ms}, or a busy token is considered lost"
     );
-    ensure!(
-        grace_ms <= token_timeout_ms,
-        "TOKENRING_GRACE_MS={grace_ms}: TOKENRING_TOKEN_TIMEOUT_MS at most"
-    );
-    let [heartbeat, token_timeout, grace] =
-        [heartbeat_ms, token_timeout_ms, grace_ms].map(Duration::from_millis);
+    let [heartbeat, token_timeout] = [heartbeat_ms, token_timeout_ms].map(Duration::from_millis);
     let member =
         |peer: &Peer| (peer.id, Member { name: peer.name.clone(), address: peer.address.clone() });
-    Ok(Config { me, ring: machines.iter().map(member).collect(), heartbeat, token_timeout, grace })
+    Ok(Config::new(me, machines.iter().map(member).collect(), heartbeat, token_timeout))
 }
 
 /// Prompts for the names that are not set, as in the course document (`docs/origin.md`). Returns
@@ -123,8 +117,7 @@ async fn open_prompt(chassis: &mut Chassis) -> anyhow::Result<Option<Prompt>> {
     Ok(Some(prompt))
 }
 
-/// Fails if the token would not go from `me` to `next`. It skips machines that do not run, so a
-/// ring may consist of a part of the file.
+/// Fails if the token would not go from `me` to `next`. It skips machines that do not run.
 async fn check_next(chassis: &Chassis, all: &[Peer], me: &Peer, next: &str) -> anyhow::Result<()> {
     let after_me = all.iter().cycle().skip_while(|peer| peer.id != me.id).skip(1);
     for Peer { name, address, .. } in
@@ -151,8 +144,10 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     }
     // A stopping node passes the token on before the shutdown proceeds.
     let stop = std::mem::take(&mut chassis.shutdown);
-    let Settings { directory, ring: cluster, .. } = settings;
-    let opened = Storage::open(Path::new(&directory), &name);
+    let names = machines.iter().map(|peer| &*peer.name).collect::<Vec<_>>().join(",");
+    // Nodes with different machines would count different majorities, so they reject each other.
+    let cluster = format!("{} of {names}", settings.ring);
+    let opened = Storage::open(Path::new(&settings.directory), &name, &names);
     let (storage, round) = opened.context("TOKENRING_DIRECTORY")?;
     let (inbox, receiver) = Inbox::new();
     let prints_token = prompt.is_some();
@@ -162,14 +157,15 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         let client = Client::new(chassis.connector.clone(), address, COMMAND_DEADLINE)?;
         tokio::spawn(prompt::run(prompt, client));
     }
-    let seeds = Some(machines);
+    let seeds = Some(machines.clone());
     let identity = Identity { system: "tokenring", version: VERSION, cluster, me, seeds };
     let peers = Peers::new(&chassis, identity, inbox.clone());
+    machines.into_iter().for_each(|peer| peers.add(peer));
     let (ring, events) = (config.ring.clone(), chassis.events.clone());
     let service = Service::new(inbox.clone(), peers.clone(), storage, events, ring, prints_token);
     tokio::spawn(service.clone().leave_on_shutdown(stop, chassis.shutdown.clone()));
     let services = service.add_to(Services::default());
-    let (me, protocol) = (config.me, TokenRing::new(config, round.as_slice()));
+    let (me, protocol) = (config.me, TokenRing::new(config, round.as_slice(), chassis::seed()));
     let driver = drive(me, protocol, service, receiver, chassis.faults.clone());
     let rejected = peers.clone();
     let driver = async {

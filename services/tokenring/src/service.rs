@@ -1,25 +1,26 @@
 //! The gRPC service of a node, and the effects of the protocol.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::peers::{Peer, Peers};
+use chassis::peers::Peers;
 use chassis::process::compat::print;
 use chassis::server::status::{exhausted, invalid, status_with_reason};
 use chassis::{EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, time_left};
 use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServiceServer};
-use protocol::{Input, NodeId, RequestId};
+use protocol::{NodeId, RequestId};
 use tokenring_protocol::{
-    Error, Event, FencingToken, Lock, Message, Notification, Request, RevokeReason, Ring, TokenRing,
+    Error, Event, FencingToken, Grant, Lock, Message, Notification, Request, RevokeReason, Ring,
+    TokenRing, shorten_for_drift,
 };
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Response, Status};
 
 use crate::storage::Storage;
-use crate::{DEFAULT_LEASE, DOMAIN, LOST, TAKEN};
+use crate::{DEFAULT_LEASE, DOMAIN, LOST, NO_MAJORITY, TAKEN};
 
 const MAX_LABEL_BYTES: usize = 200;
 const LEASES_MS: std::ops::RangeInclusive<u32> = 100..=3_600_000;
@@ -30,12 +31,12 @@ const MAX_RENEWAL_WAIT_MS: u32 = 600_000;
 pub(crate) struct Service(Arc<Shared>);
 
 struct Shared {
-    inbox: Inbox<TokenRing>,
-    requests: PendingRequests<TokenRing, Result<FencingToken, Error>>,
+    requests: PendingRequests<TokenRing, Result<Grant, Error>>,
     peers: Peers<TokenRing>,
     storage: Storage,
     events: Events,
-    ring: Mutex<Ring>,
+    ring: Ring,
+    is_ready: watch::Sender<bool>,
     /// Whether to print each arrival of the token, as in the course document (`docs/origin.md`).
     prints_token: bool,
     /// The highest fencing token of a lock that was released or revoked here.
@@ -51,19 +52,19 @@ impl Service {
         ring: Ring,
         prints_token: bool,
     ) -> Self {
-        let requests = PendingRequests::new(inbox.clone(), Request::Cancel);
-        let (ring, ended) = (ring.into(), watch::Sender::default());
-        let shared = Shared { inbox, requests, peers, storage, events, ring, prints_token, ended };
-        let service = Self(Arc::new(shared));
-        service.connect_to_ring();
-        service
+        let requests = PendingRequests::new(inbox, Request::Cancel);
+        let (is_ready, ended) = (watch::Sender::default(), watch::Sender::default());
+        let shared =
+            Shared { requests, peers, storage, events, ring, is_ready, prints_token, ended };
+        Self(Arc::new(shared))
     }
 
     pub(crate) fn add_to(&self, services: Services) -> Services {
-        services.with(LockServiceServer::new(self.clone())).with(self.0.peers.service())
+        let lock = LockServiceServer::new(self.clone());
+        services.with_ready(lock, self.0.is_ready.subscribe()).with(self.0.peers.service())
     }
 
-    /// Waits for a signal, then passes the token on before the process stops.
+    /// Waits for a signal, then for the lock to be free, and passes the token on.
     pub(crate) async fn leave_on_shutdown(self, mut stop: Shutdown, shutdown: Shutdown) {
         stop.requested().await;
         let _ = self.submit(Request::Leave).await;
@@ -71,23 +72,12 @@ impl Service {
         shutdown.request();
     }
 
-    fn connect_to_ring(&self) {
-        for (id, member) in &*self.0.ring.lock().expect("not poisoned") {
-            let (name, address) = (member.name.clone(), member.address.clone());
-            self.0.peers.add(Peer { id: *id, name, address });
-        }
-    }
-
     fn name(&self, node: NodeId) -> String {
-        let ring = self.0.ring.lock().expect("not poisoned");
-        ring.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone())
+        self.0.ring.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone())
     }
 
     /// Sends a request to the protocol and waits for its response.
-    async fn submit(
-        &self,
-        request: impl FnOnce(RequestId) -> Request,
-    ) -> Result<FencingToken, Status> {
+    async fn submit(&self, request: impl FnOnce(RequestId) -> Request) -> Result<Grant, Status> {
         let outcome = self.0.requests.call(request).await.unwrap_or(Err(Error::Stopping));
         outcome.map_err(|error| match error {
             Error::Taken => precondition_failed(TAKEN, "another client holds the lock"),
@@ -98,29 +88,16 @@ impl Service {
                 exhausted("too many clients wait at this node; try another", Duration::from_secs(1))
             }
             Error::Stopping => Status::unavailable("this node is stopping; try another"),
+            Error::NoMajority => {
+                let message = "this node is in contact with no majority of the ring";
+                status_with_reason(DOMAIN, Code::Unavailable, NO_MAJORITY, message, [])
+            }
         })
     }
 }
 
 fn precondition_failed(reason: &str, message: &str) -> Status {
     status_with_reason(DOMAIN, Code::FailedPrecondition, reason, message, [])
-}
-
-/// A guard that reports the client as disconnected if it is dropped before the renewal completes.
-struct Renewal<'a> {
-    service: &'a Service,
-    fencing_token: FencingToken,
-    is_complete: bool,
-}
-
-impl Drop for Renewal<'_> {
-    fn drop(&mut self) {
-        if !self.is_complete {
-            let (inbox, abandon) =
-                (self.service.0.inbox.clone(), Request::Abandon(self.fencing_token));
-            tokio::spawn(async move { inbox.put(Input::Request(abandon)).await });
-        }
-    }
 }
 
 impl EffectHandler<TokenRing> for Service {
@@ -132,15 +109,22 @@ impl EffectHandler<TokenRing> for Service {
             Notification::Revoked(fencing_token, reason) => {
                 self.0.ended.send_replace(fencing_token);
                 let cause = match reason {
-                    RevokeReason::Expired => "it was not renewed",
+                    RevokeReason::Expired => "its lease has ended",
                     RevokeReason::Superseded => "there is a newer token",
                     RevokeReason::Stopping => "this node is stopping",
                 };
                 format!("revoked lock {fencing_token}: {cause}")
             }
-            Notification::Ring(ring) => {
-                *self.0.ring.lock().expect("not poisoned") = ring;
-                return self.connect_to_ring();
+            Notification::Ready(is_ready) => {
+                self.0.is_ready.send_replace(is_ready);
+                let what = if is_ready { "a" } else { "no" };
+                format!("in contact with {what} majority")
+            }
+            Notification::Event(Event::Expired(fencing_token)) => {
+                format!("destroyed token {fencing_token}: no majority confirms it")
+            }
+            Notification::Event(Event::BecameVoter(round)) => {
+                format!("votes from round {round} on")
             }
             Notification::Event(Event::Received(fencing_token)) => {
                 if self.0.prints_token {
@@ -195,8 +179,9 @@ impl LockService for Service {
         let lock = Lock { label, lease, is_try };
         let waiting = timeout(wait, self.submit(|request_id| Request::Lock(request_id, lock)));
         let timed_out = |_| Status::deadline_exceeded("the lock did not become free in time");
-        let FencingToken(fencing_token) = waiting.await.map_err(timed_out)??;
-        Ok(Response::new(pb::LockResponse { fencing_token, lease_ms }))
+        let Grant { fencing_token, waited, left } = waiting.await.map_err(timed_out)??;
+        let (lease_ms, waited_ms) = (left.as_millis() as u32, waited.as_millis() as u64);
+        Ok(Response::new(pb::LockResponse { fencing_token: fencing_token.0, lease_ms, waited_ms }))
     }
 
     async fn renew(
@@ -204,19 +189,17 @@ impl LockService for Service {
         request: tonic::Request<pb::RenewRequest>,
     ) -> Result<Response<pb::RenewResponse>, Status> {
         let pb::RenewRequest { fencing_token, wait_ms } = request.into_inner();
-        let fencing_token = self
-            .submit(|request_id| Request::Renew(request_id, FencingToken(fencing_token)))
-            .await?;
-        let mut renewal = Renewal { service: self, fencing_token, is_complete: false };
+        let (fencing_token, received) = (FencingToken(fencing_token), Instant::now());
+        let renew = || self.submit(|request_id| Request::Renew(request_id, fencing_token));
+        renew().await?;
         let mut ended = self.0.ended.subscribe();
         let wait = Duration::from_millis(wait_ms.min(MAX_RENEWAL_WAIT_MS).into());
-        let has_ended =
-            timeout(wait, ended.wait_for(|ended| fencing_token <= *ended)).await.is_ok();
-        renewal.is_complete = true;
-        if has_ended {
-            return Err(precondition_failed(LOST, "the lock was revoked"));
+        if timeout(wait, ended.wait_for(|ended| fencing_token <= *ended)).await.is_ok() {
+            return Err(precondition_failed(LOST, "its node has revoked it"));
         }
-        Ok(Response::new(pb::RenewResponse {}))
+        let waited_ms = shorten_for_drift(received.elapsed()).as_millis() as u64;
+        let lease_ms = renew().await?.left.as_millis() as u32;
+        Ok(Response::new(pb::RenewResponse { lease_ms, waited_ms }))
     }
 
     async fn unlock(
@@ -233,7 +216,7 @@ impl LockService for Service {
         &self,
         _: tonic::Request<pb::StartRequest>,
     ) -> Result<Response<pb::StartResponse>, Status> {
-        let FencingToken(fencing_token) = self.submit(Request::Start).await?;
+        let FencingToken(fencing_token) = self.submit(Request::Start).await?.fencing_token;
         Ok(Response::new(pb::StartResponse { fencing_token }))
     }
 }

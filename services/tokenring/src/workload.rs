@@ -1,133 +1,159 @@
-//! The workload of `ensemble test tokenring`: clients compete for the lock, and the checkers verify
-//! the fencing tokens.
+//! The workload of `ensemble test tokenring`: clients compete for the lock, and record for how long
+//! they believe that they hold it.
 
 mod bugs;
+mod checkers;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Violation, Workload,
-};
+use fault_test::{Client, Failure, FaultKind, NemesisConfig, Timing, Workload};
 use rand::Rng as _;
 use serde_json::json;
-use tokenring_protocol::HOPS_PER_ROUND;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::client::{self, LockError, LockOptions};
+use crate::client::{self, Guard, LockError, LockOptions};
 
-/// Short, because the lock of a paused client must not block the others for long.
-const LEASE: Duration = Duration::from_secs(1);
-const MAX_HOLD_TIME: Duration = Duration::from_millis(20);
+const ROLE: &str = "tokenring-node";
+const SHORT_HOLD_TIME: Duration = Duration::from_millis(20);
+/// Longer than the ring allows, so that the node has to shorten it.
+const LEASE: Duration = Duration::from_secs(60);
+const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 4_500;
 
 /// The fault test of the distributed lock.
 pub static WORKLOAD: Workload = Workload {
     system: "tokenring",
-    about: "Clients take the lock, keep it for a moment and release it. Some fail at once if \
-            another client holds it.",
-    client: |client| Box::pin(lock(client)),
+    about: "Clients take the lock and release it, mostly after a moment and sometimes after \
+            seconds. Half of them stay with a node that is cut off.",
+    client: |client| Box::pin(compete(client)),
     finish: None,
-    check: |history| vec![check_unique(history), check_mutual_exclusion(history)],
-    limits: &[],
+    check: checkers::check,
+    limits: &[
+        (
+            "tokenring/mutual-exclusion",
+            "A holder whose whole machine is paused notices too late; clock rates differ by at \
+             most 3 %",
+        ),
+        (
+            "tokenring/fencing-order",
+            "A majority keeps its disks; a node that has not joined yet counts as one without a \
+             disk",
+        ),
+        ("tokenring/minority", "After the token timeout of 4.5 s; until then the majority waits"),
+        (
+            "tokenring/progress",
+            "After the token timeout, or twice that in a one-way partition; the test allows 5 s \
+             more",
+        ),
+        ("tokenring/no-starvation", "Holders release the lock; the test allows 60 s"),
+        ("tokenring/unique", "A majority keeps its disks"),
+        ("tokenring/monotonic", "A restarted node shows 0 until it hears of the token"),
+    ],
     nemesis: NemesisConfig {
-        kinds: FaultKind::IN_MEMORY,
-        // One node alone keeps the lock available.
-        max_faulty: |nodes| nodes.saturating_sub(1),
+        role: ROLE,
+        kinds: &[
+            FaultKind::Kill,
+            FaultKind::KillAll,
+            FaultKind::PowerLoss,
+            FaultKind::Wipe,
+            FaultKind::Freeze,
+            FaultKind::MajorityLoss,
+            FaultKind::Partition,
+            FaultKind::OneWayPartition,
+            FaultKind::Bridge,
+            FaultKind::Delay,
+            FaultKind::Loss,
+        ],
+        max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_target: |view| view["has_token"] == true,
-        ..NemesisConfig::of_processes("tokenring-node")
+        is_recovered: |views| {
+            views.iter().all(|view| view["is_ready"] == true && view["is_voter"] == true)
+        },
+        timing: Timing::with_long_fault(Duration::from_secs(11)),
+        quick_timing: Timing {
+            settings: &[("TOKENRING_HEARTBEAT_MS", "100"), ("TOKENRING_TOKEN_TIMEOUT_MS", "900")],
+            ..Timing::with_long_fault(Duration::from_millis(2_500))
+        },
     },
     bugs: bugs::BUGS,
 };
 
-async fn lock(mut client: Client) -> Result<(), Failure> {
-    let addresses = client.addresses("tokenring-node");
-    let ring = client::Client::new(client.connector(), &addresses, client.deadline())?;
-    while client.next().await {
-        let is_try = client.random.random_bool(0.2);
+/// A client of the ring, and the service of its node if it knows only one.
+type Connection = (client::Client, Option<String>);
+
+/// Clients with an even number fail over between all nodes. The others use one node at a time.
+fn connect(client: &Client) -> anyhow::Result<Vec<Connection>> {
+    let connect = |addresses: &[String]| {
+        client::Client::new(client.connector(), addresses, client.deadline())
+    };
+    if client.number.is_multiple_of(2) {
+        return Ok(vec![(connect(&client.addresses(ROLE))?, None)]);
+    }
+    let nodes = client.nodes(ROLE).into_iter();
+    nodes.map(|node| Ok((connect(&[node.address])?, Some(node.service)))).collect()
+}
+
+async fn compete(mut client: Client) -> Result<(), Failure> {
+    let connections = connect(&client)?;
+    let timeout_ms = client.setting("TOKENRING_TOKEN_TIMEOUT_MS").and_then(|it| it.parse().ok());
+    let timeout_ms = timeout_ms.unwrap_or(DEFAULT_TOKEN_TIMEOUT_MS);
+    let token_timeout = Duration::from_millis(timeout_ms);
+    let mut long_hold_at = Instant::now() + token_timeout;
+    let (mut current, mut has_locked) = (client.number as usize, false);
+    // Even in a short run, each client waits for its turn.
+    while client.next().await || !has_locked {
+        let (ring, node) = &connections[current % connections.len()];
+        let is_try = has_locked && client.random.random_bool(0.2);
         let wait = client.deadline();
         let options = LockOptions { lease: LEASE, wait, is_try, ..LockOptions::default() };
-        let operation = client.begin("lock", json!({ "try": is_try }));
-        let guard = match ring.lock(&options).await {
+        let input = json!({ "try": is_try, "node": node, "token_timeout_ms": timeout_ms });
+        let began = Instant::now();
+        let operation = client.begin("lock", input);
+        let locked = ring.lock(&options).await;
+        if client.random.random_bool(if locked.is_ok() { 0.02 } else { 0.2 }) {
+            current += 1;
+        }
+        let guard = match locked {
             Ok(guard) => guard,
-            Err(error @ (LockError::Taken | LockError::TimedOut)) => {
-                operation.failed(error);
-                continue;
-            }
             Err(error @ LockError::Failed(_)) => {
                 operation.unknown(error);
                 continue;
             }
+            Err(error) => {
+                operation.failed(error);
+                continue;
+            }
         };
+        has_locked = true;
+        let valid_ms = (guard.valid_until() - began).as_secs_f64() * 1e3;
         let fencing_token = guard.fencing_token();
-        operation.succeeded(json!({ "fencing_token": fencing_token }));
-        sleep(client.random.random_range(Duration::ZERO..=MAX_HOLD_TIME)).await;
-        let operation = client.begin("unlock", json!({ "fencing_token": fencing_token }));
-        match guard.unlock().await {
-            Ok(()) => operation.succeeded(json!("released")),
-            Err(error) => operation.unknown(error),
+        operation
+            .succeeded(json!({ "fencing_token": fencing_token, "valid_ms": valid_ms.floor() }));
+        let mut time = client.random.random_range(Duration::ZERO..=SHORT_HOLD_TIME);
+        // Two clients sometimes hold the lock for so long that a fault begins or ends meanwhile.
+        if client.number < 2 && long_hold_at <= Instant::now() {
+            time = token_timeout.mul_f64(client.random.random_range(0.2..1.3));
+            let pause = token_timeout.mul_f64(client.random.random_range(2.0..6.0));
+            long_hold_at = Instant::now() + time + pause;
         }
+        hold(&mut client, guard, began, time).await;
     }
     Ok(())
 }
 
-/// Checks that no two locks have the same fencing token.
-fn check_unique(history: &History) -> CheckResult {
-    let (mut locks, mut checked, mut violation) = (BTreeMap::new(), 0, None);
-    for (index, _, response) in history.succeeded("lock") {
-        checked += 1;
-        let fencing_token = response["fencing_token"].as_u64();
-        if let Some(other) = locks.insert(fencing_token, index) {
-            let reason = format!("two locks have the fencing token {}", response["fencing_token"]);
-            violation = violation.or(Some(Violation { reason, operations: vec![other, index] }));
-        }
+/// Holds a lock for some time, or until it is lost. Records until when the client has believed that
+/// it holds the lock, counted from `began`, the time of its request.
+async fn hold(client: &mut Client, guard: Guard, began: Instant, time: Duration) {
+    tokio::select! {
+        _ = client.wait_for(sleep(time)) => (),
+        _ = guard.lost() => (),
     }
-    let title = "No fencing token is used for two locks";
-    CheckResult::new("tokenring/unique-fencing-token", title, checked, violation)
-}
-
-/// A lock in the history.
-#[derive(Default)]
-struct HeldLock {
-    fencing_token: u64,
-    /// The indexes of its operations in the history.
-    operations: Vec<usize>,
-    /// The lock was certainly held until this time.
-    until_us: u64,
-}
-
-/// Checks that the locks of one circulating token exclude each other, and that their fencing tokens
-/// increase. Locks of different tokens may overlap, because a token that seems lost is regenerated.
-fn check_mutual_exclusion(history: &History) -> CheckResult {
-    let unlocks = history.succeeded("unlock");
-    let unlocks = unlocks.map(|(index, operation, _)| {
-        (operation.input["fencing_token"].as_u64(), (index, operation))
-    });
-    let unlocks: BTreeMap<_, _> = unlocks.collect();
-    let locks = history.succeeded("lock");
-    let locks = locks.filter_map(|(index, operation, response)| {
-        Some((response["fencing_token"].as_u64()?, (index, operation)))
-    });
-    let locks: BTreeMap<_, _> = locks.collect();
-    let (mut latest, mut violation) = (HeldLock::default(), None);
-    for (fencing_token, (index, operation)) in &locks {
-        let is_same_token = latest.fencing_token / HOPS_PER_ROUND == fencing_token / HOPS_PER_ROUND;
-        if is_same_token && operation.ended_us < latest.until_us {
-            let earlier = latest.fencing_token;
-            let reason =
-                format!("lock {fencing_token} was granted before the end of lock {earlier}");
-            let operations = latest.operations.into_iter().chain([*index]).collect();
-            violation = Some(Violation { reason, operations });
-            break;
-        }
-        // A lock that was released was held until then. Others may have been revoked at once.
-        let (operations, until_us) = match unlocks.get(&Some(*fencing_token)) {
-            Some((unlock, released)) => (vec![*index, *unlock], released.began_us),
-            None => (vec![*index], operation.began_us),
-        };
-        if !is_same_token || latest.until_us < until_us {
-            latest = HeldLock { fencing_token: *fencing_token, operations, until_us };
-        }
+    // A client that was starved of CPU time wakes up after its lease, and does nothing more.
+    let valid_us = (guard.valid_until().min(Instant::now()) - began).as_micros();
+    let valid_ms = valid_us as f64 / 1e3;
+    let input = json!({ "fencing_token": guard.fencing_token(), "valid_ms": valid_ms });
+    let operation = client.begin("unlock", input);
+    match guard.unlock().await {
+        Ok(()) => operation.succeeded(json!("released")),
+        Err(error) => operation.unknown(error),
     }
-    let title = "A token grants one lock at a time, with increasing fencing tokens";
-    CheckResult::new("tokenring/mutual-exclusion", title, locks.len(), violation)
 }

@@ -1,10 +1,11 @@
-//! Real nodes on loopback: how they join, leave and restart, and how they reject bad input.
+//! Real nodes on loopback: how they start, stop and restart, and how they reject bad input.
 //! `ensemble test tokenring` kills, pauses and partitions them while clients compete for the lock.
 
 use std::io::Write as _;
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
+use chassis::client::health::{READINESS, Status, check};
 use rustix::process::Signal;
 use tempfile::TempDir;
 use testing::commands::Shell;
@@ -124,18 +125,62 @@ async fn lock_fails_when_no_node_runs() {
 }
 
 #[tokio::test]
-async fn nodes_join_and_leave() {
-    let mut ring = Ring::start(2);
-    ring.linked().await;
-    ring.client(0).lock(&options()).await.expect("locked");
-    // The others do not have the third one in their files.
-    ring.addresses.push(free_address());
-    ring.nodes.push(ring.start_node(2, &[]));
-    let guard = ring.client(2).lock(&options()).await.expect("the newcomer gets the token");
+async fn stopping_node_passes_the_token_on_when_its_client_has_unlocked() {
+    // No token is regenerated within the deadline.
+    let mut ring = Ring::start_with(3, &[("TOKENRING_TOKEN_TIMEOUT_MS", "600000")]);
+    let guard = ring.client(2).lock(&LockOptions { lease: DEADLINE, ..options() }).await;
+    let guard = guard.expect("locked");
+    ring.client(1).start().await.expect("it is part of the ring");
     ring.nodes[2].signal(Signal::TERM);
     within_deadline(guard.lost()).await;
+    let taken = ring.client(1).lock(&LockOptions { is_try: true, ..options() }).await;
+    assert!(matches!(taken, Err(LockError::Taken)), "{taken:?}");
+    guard.unlock().await.expect("the node waits for it");
     assert!(ring.nodes[2].wait_for_exit(DEADLINE).await.success());
     ring.client(1).lock(&options()).await.expect("it has handed the token over");
+}
+
+#[tokio::test]
+async fn minority_is_alive_but_not_ready_and_grants_nothing() {
+    let mut ring = Ring::start(3);
+    ring.client(0).start().await.expect("there is a token");
+    let address = ring.addresses[0].parse().expect("an address");
+    let is_serving = async |service| {
+        matches!(check(address, None, service, DEADLINE).await, Ok(Status::Serving))
+    };
+    until(&ring.nodes[0], async || is_serving(READINESS).await.then_some(())).await;
+    ring.nodes.truncate(1);
+    until(&ring.nodes[0], async || (!is_serving(READINESS).await).then_some(())).await;
+    assert!(is_serving("").await);
+    let short = LockOptions { wait: Duration::from_secs(3), ..options() };
+    let rejected = ring.client(0).lock(&short).await;
+    assert!(matches!(rejected, Err(LockError::NoMajority)), "{rejected:?}");
+}
+
+#[tokio::test]
+async fn waiting_client_leaves_a_frozen_node() {
+    let ring = Ring::start(3);
+    let client = Client::new(Connector::new(None), &ring.addresses, DEADLINE).expect("addresses");
+    client.lock(&options()).await.expect("locked").unlock().await.expect("unlocked");
+    ring.nodes[0].signal(Signal::STOP);
+    client.lock(&options()).await.expect("another node grants the lock");
+}
+
+#[tokio::test]
+async fn machines_are_added_one_at_a_time() {
+    let mut ring = Ring::start(1);
+    let before = ring.client(0).lock(&options()).await.expect("locked").fencing_token();
+    ring.addresses.push(free_address());
+    ring.nodes.push(ring.start_node(1, &[]));
+    let old = &ring.nodes[0];
+    until(old, async || old.log().contains("need the same settings").then_some(())).await;
+    ring.nodes.remove(0);
+    ring.addresses.push(free_address());
+    let log = ring.start_node(0, &[]).expect_failure(DEADLINE).await;
+    assert!(log.contains("the machines were l1 and are now l1,l2,l3"), "{log}");
+    ring.addresses.pop();
+    ring.nodes.push(ring.start_node(0, &[]));
+    assert!(before < ring.client(1).lock(&options()).await.expect("locked").fencing_token());
 }
 
 #[tokio::test]
@@ -168,7 +213,7 @@ async fn invalid_settings_are_rejected_with_the_reason() {
     let ring = Ring::start(0);
     for (overrides, reason) in [
         ([("TOKENRING_ID", "l9"), ("TOKENRING_MACHINES", "l1=a:1,l2=b:1")], "TOKENRING_ID=l9: "),
-        ([("TOKENRING_MACHINES", "l1=a:1"), ("TOKENRING_TOKEN_TIMEOUT_MS", "600")], "three times"),
+        ([("TOKENRING_MACHINES", "l1=a:1"), ("TOKENRING_TOKEN_TIMEOUT_MS", "600")], "six times"),
     ] {
         let log = ring.start_node(0, &overrides).expect_failure(DEADLINE).await;
         assert!(log.contains(reason), "{log}");
@@ -177,9 +222,10 @@ async fn invalid_settings_are_rejected_with_the_reason() {
 
 #[tokio::test]
 async fn next_machine_must_be_the_next_one_that_runs() {
-    let mut ring = Ring::start(1);
-    ring.client(0).start().await.expect("it runs");
-    ring.addresses.extend([free_address(), free_address()]);
+    let mut ring = Ring::start(0);
+    ring.addresses = vec![free_address(), free_address(), free_address()];
+    let first = ring.start_node(0, &[]);
+    until(&first, async || first.log().contains("serving").then_some(())).await;
     let log = ring.start_node(1, &[("TOKENRING_NEXT", "l2")]).expect_failure(DEADLINE).await;
     assert!(log.contains("TOKENRING_NEXT=l2: ") && log.contains("first to l1"), "{log}");
     let _skips_l3 = ring.start_node(1, &[("TOKENRING_NEXT", "l1")]);
@@ -220,7 +266,7 @@ async fn node_asks_for_its_name_and_takes_commands_in_the_terminal() {
 }
 
 #[tokio::test]
-async fn commands_lock_run_and_unlock() {
+async fn commands_lock_and_unlock() {
     // On a busy machine, the token must not be replaced while a command has the lock.
     let ring = Ring::start_with(2, &[("TOKENRING_TOKEN_TIMEOUT_MS", "10000")]);
     ring.linked().await;
@@ -239,30 +285,6 @@ async fn commands_lock_run_and_unlock() {
     assert!(status.text.contains(&locked.to_string()), "{status:?}");
     shell.succeed("unlock").await;
     shell.fail("unlock", 1).await;
-
-    let file = ring.directory.path().join("fencing_token");
-    let (script, target) = (ring.directory.path().join("script"), file.display());
-    std::fs::write(&script, format!("echo $ENSEMBLE_FENCE > {target}\nexit 7")).expect("written");
-    other.fail(&format!("lock -- sh {}", script.display()), 7).await;
-    let fencing_token = std::fs::read_to_string(file).expect("the command has run");
-    assert!(locked < fencing_token.trim().parse().expect("a number"));
-    other.fail("lock -- no-such-program", 127).await;
     let checked = other.succeed("check --during 1").await;
     assert_ne!(checked.json[0][0]["passed"], false, "{checked:?}");
-}
-
-#[tokio::test]
-async fn command_gets_sigterm_when_its_lock_is_lost() {
-    let mut ring = Ring::start(1);
-    let (shell, started) = (ring.shell(), ring.directory.path().join("started"));
-    let script = ring.directory.path().join("script");
-    let lines =
-        format!("trap 'exit 0' TERM\ntouch {}\nwhile :; do sleep 0.1; done", started.display());
-    std::fs::write(&script, lines).expect("written");
-    let line = format!("lock -- sh {}", script.display());
-    let running = tokio::spawn(async move { shell.fail(&line, 3).await });
-    until(&ring.nodes[0], async || started.exists().then_some(())).await;
-    ring.nodes[0].child.kill().expect("it runs");
-    let reason = within_deadline(running).await.expect("it does not panic");
-    assert!(reason.contains("the lock is lost"), "{reason}");
 }

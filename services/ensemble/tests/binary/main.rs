@@ -12,4 +12,5 @@ mod raft;
 mod sandbox;
 mod services;
 mod tasks;
+mod tokenring;
 mod traces;

@@ -1,46 +1,70 @@
-//! A program that a command runs on the user's machine.
+//! A program that a command runs on the user's machine, for as long as a lease lasts.
 
 use std::ffi::OsString;
 use std::io;
+use std::time::Instant;
 
-use chassis::platform::{Signal, exit_signal, send_signal};
-use tokio::process::{Child, Command};
+use chassis::platform::shim::{CommandExit, ShimRequest, TerminalShim, clock_ms};
+use chassis::platform::{StopSignal, StopSignals};
+
+/// The time between SIGTERM and SIGKILL, in milliseconds, if the lease lasts that long.
+const GRACE_MS: u64 = 5_000;
 
 /// A running program, which shares the terminal with the command that has started it.
+///
+/// A shim kills all its processes when the lease ends, when this is dropped, and when this process
+/// dies.
 #[derive(Debug)]
-pub struct Program(Child);
+pub struct Program {
+    shim: TerminalShim,
+    signals: StopSignals,
+}
 
 impl Program {
     /// Starts a program with these additional environment variables. The first word is its name.
+    /// The `main` of this process must call `chassis::platform::shim::run_if_terminal_shim`.
     ///
     /// # Errors
     ///
-    /// There is no such program, or it may not be executed.
-    pub fn start(words: &[OsString], variables: &[(&str, String)]) -> io::Result<Self> {
-        let (name, arguments) =
-            words.split_first().ok_or_else(|| io::Error::other("no program was named"))?;
-        let variables = variables.iter().map(|(name, value)| (name, value));
-        Command::new(name).args(arguments).envs(variables).spawn().map(Self)
+    /// The shim cannot be started. [`Self::ended`] reports if the program cannot.
+    pub fn start(
+        words: &[OsString],
+        variables: &[(&str, String)],
+        lease_end: Instant,
+    ) -> io::Result<Self> {
+        let signals = StopSignals::listen()?.with_hang_up()?;
+        let shim = TerminalShim::start(words, variables, to_clock_ms(lease_end), GRACE_MS)?;
+        Ok(Self { shim, signals })
     }
 
-    /// The process id, or `None` after the program has exited.
-    pub fn pid(&self) -> Option<u32> {
-        self.0.id()
-    }
-
-    /// Waits until the program exits. Returns its exit code, or 128 + N after signal N, as shells
-    /// do. This method is cancel safe.
-    pub async fn ended(&mut self) -> io::Result<u8> {
-        let status = self.0.wait().await?;
-        let code = status.code().or_else(|| Some(128 + exit_signal(status)?));
-        Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX))
-    }
-
-    /// Sends SIGTERM to the program.
-    pub fn terminate(&self) {
-        if let Some(pid) = self.pid() {
-            // The program may have just exited.
-            let _ = send_signal(pid, Signal::Terminate);
+    /// Waits until no process of the program is left, and passes the stop signals of this process
+    /// on meanwhile. This method is cancel safe.
+    pub async fn ended(&mut self) -> io::Result<CommandExit> {
+        loop {
+            let request = tokio::select! {
+                exit = self.shim.exit() => return exit,
+                signal = self.signals.next() => match signal {
+                    StopSignal::Interrupt => ShimRequest::Interrupt,
+                    StopSignal::Terminate => ShimRequest::Stop,
+                },
+            };
+            self.shim.send(&request);
         }
     }
+
+    /// Lets the program run until this time.
+    pub fn renew(&mut self, lease_end: Instant) {
+        self.shim.send(&ShimRequest::Renew(to_clock_ms(lease_end)));
+    }
+
+    /// Sends SIGTERM to the process group of the program, and SIGKILL after the grace period.
+    pub fn terminate(&mut self) {
+        self.shim.send(&ShimRequest::Stop);
+    }
+}
+
+fn to_clock_ms(time: Instant) -> u64 {
+    // Read first, so that a pause between the two readings makes the result earlier.
+    let now_ms = clock_ms();
+    now_ms + time.saturating_duration_since(Instant::now()).as_millis() as u64
 }

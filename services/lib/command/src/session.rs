@@ -6,7 +6,7 @@ use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use chassis::client::CallError;
 use chassis::client::channel::{Connector, describe, is_address};
@@ -91,6 +91,7 @@ pub trait Frontend: Send + Sync + 'static {
         &self,
         _words: &[OsString],
         _variables: &[(&str, String)],
+        _lease_end: Instant,
     ) -> io::Result<Program> {
         Err(io::Error::other("programs run only in a terminal"))
     }
@@ -310,13 +311,15 @@ impl Session {
     }
 
     /// Starts a program on the user's machine, in the user's terminal. The first word is its name.
+    /// It is killed at `lease_end`, unless the lease is renewed.
     pub fn start_program(
         &self,
         words: &[OsString],
         variables: &[(&str, String)],
+        lease_end: Instant,
     ) -> Result<Program, Failure> {
         let name = words.first().map(|name| name.display().to_string()).unwrap_or_default();
-        let started = self.frontend.start_program(words, variables);
+        let started = self.frontend.start_program(words, variables, lease_end);
         started.map_err(|error| Failure::new(format!("{name}: {error}")).code(NOT_STARTED))
     }
 

@@ -1,12 +1,12 @@
 //! Runs the commands of a system without a terminal.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
-use command::{Cache, Commands, Failure, Frontend, Node, Output, Program, strip};
+use command::{Cache, Commands, Failure, Frontend, Node, Output, strip};
 use serde_json::Value;
 use tokio_stream::StreamExt as _;
 
@@ -80,14 +80,6 @@ impl Frontend for Nodes {
 
     fn is_shell(&self) -> bool {
         true
-    }
-
-    fn start_program(
-        &self,
-        words: &[OsString],
-        variables: &[(&str, String)],
-    ) -> io::Result<Program> {
-        Program::start(words, variables)
     }
 
     fn setting(&self, _name: &str) -> Option<String> {

@@ -156,7 +156,7 @@ async fn failovers(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>
     let mut section = Section::new("kill -9 the holder's node: time until the next lock", "");
     let times_ms = Spread::of(times_ms);
     let what = format!("median of {}", schedule.failovers);
-    section.add(Figure::new(what, "ms", times_ms.median).goal(Goal::AtMost(1000.0)));
+    section.add(Figure::new(what, "ms", times_ms.median).goal(Goal::AtMost(6000.0)));
     section.note(format!("{:.0} to {:.0} ms", times_ms.min, times_ms.max));
     Ok(vec![section])
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The number of hops in a round. Fencing tokens with the same quotient by this number belong to
 /// the same circulating token.
-pub const HOPS_PER_ROUND: u64 = 1_000_000_000;
+const HOPS_PER_ROUND: u64 = 1_000_000_000;
 /// The maximum id of a node.
 pub const MAX_NODE_ID: u64 = 999;
 const PER_ROUND: u64 = (MAX_NODE_ID + 1) * HOPS_PER_ROUND;
@@ -27,11 +27,6 @@ impl FencingToken {
     /// Returns the first fencing token of a round.
     pub(crate) fn first(round: u64, creator: NodeId) -> Self {
         Self(round * PER_ROUND + creator.0 * HOPS_PER_ROUND)
-    }
-
-    /// Returns the upper bound of the fencing tokens of a round.
-    pub(crate) fn last(round: u64) -> Self {
-        Self((round + 1) * PER_ROUND - 1)
     }
 
     /// Returns the next fencing token, or `None` if the round has no more.
@@ -75,8 +70,7 @@ mod tests {
         assert_eq!((first.0, first.round()), (3_002_000_000_000, 3));
         assert_eq!(format!("{:?}", first.next().unwrap()), "t3.2.1");
         assert!(first < FencingToken::first(3, NodeId(3)));
-        assert!(FencingToken::first(3, NodeId(MAX_NODE_ID)) < FencingToken::last(3));
-        assert!(FencingToken::last(3) < FencingToken::first(4, NodeId(0)));
+        assert!(FencingToken::first(3, NodeId(MAX_NODE_ID)) < FencingToken::first(4, NodeId(0)));
         assert_eq!(
             FencingToken(first.0 + HOPS_PER_ROUND - 1).next(),
             None,

@@ -1,6 +1,7 @@
 //! The messages between nodes, and the requests and notifications of local clients.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug};
 use std::time::Duration;
 
 use protocol::{NodeId, RequestId};
@@ -20,17 +21,57 @@ pub struct Member {
 /// The nodes of the ring in the order in which the token visits them.
 pub type Ring = BTreeMap<NodeId, Member>;
 
+/// A random number that distinguishes the starts of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Incarnation(pub u64);
+
+impl Debug for Incarnation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "i{:02x}", self.0 as u8)
+    }
+}
+
+/// When a request was sent, on the clock of its sender. The response repeats it.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// The incarnation of the sender, because its clock begins anew with each start.
+    pub incarnation: Incarnation,
+    /// The time in microseconds.
+    pub at_us: u64,
+}
+
+impl Debug for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", Duration::from_micros(self.at_us))
+    }
+}
+
 /// A message between two nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Message {
     /// Passes the token to the receiver.
     Token(Token),
-    /// Names the holder of the token. The holder sends it to all nodes about once per `heartbeat`.
-    Announce(Announce),
     /// Requests the token.
     TokenRequest(TokenRequest),
-    /// A node has started, is missing from the ring, or is wrongly suspected.
-    Join(Join),
+    /// A client holds the lock. It is the response to a request that does not want to wait.
+    Taken,
+    /// The sender holds the token. All nodes receive it about once per `heartbeat`.
+    Announce(Announce),
+    /// Asks how much longer the receiver's promise lasts.
+    LeaseRequest(LeaseRequest),
+    /// The response to an announcement or a request for the lease.
+    Ack(Ack),
+    /// Requests a vote or a pre-vote for a new token.
+    VoteRequest(VoteRequest),
+    /// The response to a request for a vote.
+    Vote(Vote),
+    /// The sender's disk is empty, and it asks for the receiver's round.
+    Probe(Probe),
+    /// The response to a probe.
+    ProbeResponse(ProbeResponse),
+    /// The receiver is an initial voter of a new ring.
+    Admit(Admit),
     /// The sender is stopping.
     Leave,
 }
@@ -38,31 +79,14 @@ pub enum Message {
 /// The token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Token {
-    /// Greater than all earlier fencing tokens of this round.
+    /// Greater than all earlier fencing tokens.
     pub fencing_token: FencingToken,
+    /// The only incarnation that may accept the token.
+    pub receiver: Incarnation,
     /// The nodes whose clients wait for the lock: the queue of Suzuki and Kasami.
-    #[serde(default)]
-    pub requesters: BTreeSet<NodeId>,
-    /// The time since the last announcement, in milliseconds.
-    #[serde(default)]
-    pub since_announce_ms: u64,
-}
-
-/// An announcement of the token holder.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Announce {
-    /// The current fencing token.
-    pub fencing_token: FencingToken,
-    /// The node that holds the token.
-    pub holder: NodeId,
-    /// Whether a client holds the lock.
-    #[serde(default)]
-    pub is_locked: bool,
-    /// The ring as the sender knows it.
-    pub ring: Ring,
-    /// The nodes that the token skips, because the sender cannot reach them.
-    #[serde(default)]
-    pub suspected: BTreeSet<NodeId>,
+    pub requesters: BTreeMap<NodeId, Incarnation>,
+    /// The time since the last announcement, in microseconds.
+    pub since_announce_us: u64,
 }
 
 /// A request for the token.
@@ -70,24 +94,96 @@ pub struct Announce {
 pub struct TokenRequest {
     /// The node whose clients wait.
     pub node: NodeId,
+    /// Its incarnation.
+    pub incarnation: Incarnation,
+    /// The round of the token that it knows.
+    pub round: u64,
     /// How many more times the request may be forwarded towards the holder.
-    #[serde(default)]
     pub hops: u8,
     /// Whether a client needs an immediate response if the lock is taken.
-    #[serde(default)]
     pub is_try: bool,
 }
 
-/// A request to join the ring.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Join {
-    /// The id of the joining node.
-    pub node: NodeId,
-    /// Its name and address.
-    pub member: Member,
-    /// The last round in which the node took part before its restart. It needs a later round,
-    /// because it does not know which fencing tokens of this one it has used.
-    pub recovered_round: u64,
+/// An announcement of the token holder.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Announce {
+    /// The current fencing token.
+    pub fencing_token: FencingToken,
+    /// When it was sent.
+    pub stamp: Stamp,
+}
+
+/// A request for the rest of a promise.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct LeaseRequest {
+    /// The round of the token.
+    pub round: u64,
+    /// When it was sent.
+    pub stamp: Stamp,
+}
+
+/// The rest of a promise.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Ack {
+    /// The request, or the round and the stamp of the announcement.
+    pub request: LeaseRequest,
+    /// The incarnation of the sender.
+    pub incarnation: Incarnation,
+    /// The round of the sender.
+    pub round: u64,
+    /// For how long the sender will not vote for another token, in microseconds.
+    pub promised_us: u64,
+}
+
+/// A request for a vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VoteRequest {
+    /// The round of the new token, or `None` for a pre-vote, which changes nothing.
+    pub round: Option<u64>,
+    /// The round of the token that the candidate holds, if it only moves that one to a new round.
+    pub held_round: Option<u64>,
+    /// When it was sent.
+    pub stamp: Stamp,
+}
+
+/// A vote or a pre-vote.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Vote {
+    /// The request.
+    pub request: VoteRequest,
+    /// The round of the sender.
+    pub round: u64,
+    /// Whether the sender agrees.
+    pub is_granted: bool,
+}
+
+/// A request for the round of a node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Probe {
+    /// When it was sent.
+    pub stamp: Stamp,
+}
+
+/// The round of a node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ProbeResponse {
+    /// The stamp of the probe.
+    pub stamp: Stamp,
+    /// The incarnation of the sender.
+    pub incarnation: Incarnation,
+    /// The round of the sender, or `None` if its disk has been empty since its start.
+    pub round: Option<u64>,
+    /// The time since the start of the sender, in microseconds.
+    pub uptime_us: u64,
+}
+
+/// Makes a node an initial voter.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Admit {
+    /// The incarnation whose disk was empty when the ring was new.
+    pub receiver: Incarnation,
+    /// The round of the sender.
+    pub round: u64,
 }
 
 /// A request of a local client.
@@ -95,16 +191,14 @@ pub struct Join {
 pub enum Request {
     /// Acquires the lock. The response is its fencing token.
     Lock(RequestId, Lock),
-    /// The client no longer waits.
+    /// The client no longer waits, and will not receive a response to this request.
     Cancel(RequestId),
     /// Extends the lease of the lock with this fencing token.
     Renew(RequestId, FencingToken),
-    /// The client that holds this lock has disconnected. The lock lasts for one more second, in
-    /// case the client reconnects and renews it.
-    Abandon(FencingToken),
     /// Releases the lock with this fencing token.
     Unlock(RequestId, FencingToken),
-    /// Creates the token if there is none. The response is the highest known fencing token.
+    /// Lets a new ring create its token without waiting for missing nodes. The response is the
+    /// highest known fencing token, or an error while there is no token.
     Start(RequestId),
     /// Passes the token on, because this node is stopping. The response follows once the token is
     /// sent.
@@ -116,21 +210,49 @@ pub enum Request {
 pub struct Lock {
     /// The purpose of the lock, shown to observers.
     pub label: String,
-    /// The lock is revoked when it was not renewed for this long.
+    /// The lock is revoked when it was not renewed for this long, or for the token timeout.
     pub lease: Duration,
     /// Whether to fail at once if another client holds the lock.
     pub is_try: bool,
+}
+
+/// A lock that was granted or renewed. The client holds it for `waited + left` from the time when
+/// it sent its request, on its own clock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Grant {
+    /// The fencing token of the lock.
+    pub fencing_token: FencingToken,
+    /// For how long the request has waited at the node, at least.
+    pub waited: Duration,
+    /// For how long the lock lasts from now on, at least.
+    pub left: Duration,
+}
+
+impl Grant {
+    /// Returns the response to a request that neither grants nor renews the lock.
+    pub(crate) fn without_lease(fencing_token: FencingToken) -> Self {
+        Self { fencing_token, waited: Duration::ZERO, left: Duration::ZERO }
+    }
+}
+
+impl Debug for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.left.as_millis() {
+            0 => write!(f, "{:?}", self.fencing_token),
+            left => write!(f, "{:?} for {left}ms", self.fencing_token),
+        }
+    }
 }
 
 /// A notification for local clients.
 #[derive(Clone, Debug)]
 pub enum Notification {
     /// The response to a request.
-    Response(RequestId, Result<FencingToken, Error>),
+    Response(RequestId, Result<Grant, Error>),
     /// The lock with this fencing token was revoked.
     Revoked(FencingToken, RevokeReason),
-    /// The ring has changed.
-    Ring(Ring),
+    /// Whether this node is in contact with a majority that has a token.
+    Ready(bool),
     /// An event for the log and the console.
     Event(Event),
 }
@@ -146,6 +268,8 @@ pub enum Error {
     QueueFull,
     /// This node is stopping.
     Stopping,
+    /// This node is in contact with no majority that has a token.
+    NoMajority,
 }
 
 /// Why a lock was revoked.
@@ -156,7 +280,7 @@ pub enum RevokeReason {
     Expired,
     /// The other nodes considered the token lost and regenerated it.
     Superseded,
-    /// The node is stopping.
+    /// The node is stopping. It keeps the token until the client unlocks or its lease ends.
     Stopping,
 }
 
@@ -165,8 +289,12 @@ pub enum RevokeReason {
 pub enum Event {
     /// The token has arrived. Reported at most once per `heartbeat`.
     Received(FencingToken),
-    /// The token was lost, and this node has created a new one.
+    /// A majority has voted for this node, which has created the token of a new round.
     Created(FencingToken),
+    /// This node has destroyed its token, because no majority confirms it.
+    Expired(FencingToken),
+    /// The disk of this node was empty. It now counts towards majorities, from this round on.
+    BecameVoter(u64),
     /// This node cannot reach another one, so the token skips it.
     Suspected(NodeId),
     /// A message from a suspected node has arrived.

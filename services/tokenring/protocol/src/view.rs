@@ -3,7 +3,9 @@
 use protocol::NodeId;
 use serde::Serialize;
 
-use crate::{FencingToken, Grant, TokenRing};
+use crate::clients::HeldLock;
+use crate::lease::Readiness;
+use crate::{FencingToken, TokenRing};
 
 /// The state of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -14,6 +16,10 @@ pub struct View {
     pub fencing_token: FencingToken,
     /// The last known holder of the token.
     pub holder: Option<String>,
+    /// Whether the node is in contact with a majority that has a token.
+    pub is_ready: bool,
+    /// Whether the node counts towards majorities. A node with an empty disk does not at first.
+    pub is_voter: bool,
     /// Whether the node holds the token.
     pub has_token: bool,
     /// The lock, if a client of this node holds it.
@@ -51,7 +57,7 @@ pub struct MemberView {
 
 impl View {
     pub(crate) fn of(node: &TokenRing) -> Self {
-        let name = |id: &NodeId| node.ring.get(id).map(|member| member.name.clone());
+        let name = |id: &NodeId| node.config.ring.get(id).map(|member| member.name.clone());
         let lock = node.token.as_ref().and_then(|state| state.lock.as_ref());
         let member = |(id, member): (&NodeId, &crate::Member)| MemberView {
             name: member.name.clone(),
@@ -62,15 +68,17 @@ impl View {
             name: name(&node.config.me).unwrap_or_default(),
             fencing_token: node.highest,
             holder: node.holder.as_ref().and_then(name),
+            is_ready: node.readiness == Readiness::Ready,
+            is_voter: node.round.is_some(),
             has_token: node.token.is_some(),
-            lock: lock.map(|Grant { fencing_token, lock }| LockView {
+            lock: lock.map(|HeldLock { fencing_token, lock, .. }| LockView {
                 fencing_token: *fencing_token,
                 label: lock.label.clone(),
             }),
             waiting: node.waiters.len(),
             locks: node.locks,
             revoked: node.revoked,
-            ring: node.ring.iter().map(member).collect(),
+            ring: node.config.ring.iter().map(member).collect(),
         }
     }
 }

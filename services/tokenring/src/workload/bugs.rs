@@ -2,83 +2,83 @@
 
 use std::time::Duration;
 
-use fault_test::{InjectedBug, Model, Mutation, Outcome, persist_last, simulate};
+use fault_test::{FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, simulate};
 use protocol::{Effect, NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
-use tokenring_protocol::{
-    Config, Event, HOPS_PER_ROUND, Lock, MAX_NODE_ID, Member, Notification, Request, TokenRing,
-};
+use tokenring_protocol::{Config, Event, Grant, Lock, Member, Notification, Request, TokenRing};
+
+const HEARTBEAT: Duration = Duration::from_millis(20);
+const TOKEN_TIMEOUT: Duration = Duration::from_millis(180);
 
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
+        name: "regenerate-alone",
+        about: "A node that misses the token creates a new one without asking a majority",
+        run: |seed| {
+            let cause = |node, _: &_, effects: &[_]| {
+                let token = created(effects)?;
+                Some(format!("{node} misses the token, and creates {token} without a majority"))
+            };
+            simulate::<Partitioned>(seed, Mutation { cause, ..Mutation::default() })
+        },
+    },
+    InjectedBug {
         name: "forget-round",
-        about: "A restarted node does not know in which rounds it took part",
+        about: "A restarted node votes as if it had never taken part in a round",
         run: |seed| {
-            simulate::<Nodes>(seed, Mutation { records: |_| Vec::new(), ..Mutation::default() })
+            let records = |rounds: Vec<u64>| rounds.iter().map(|_| 0).collect();
+            let cause = |node, _: &_, effects: &[_]| {
+                let token = created(effects)?;
+                Some(format!(
+                    "{node} creates {token}, although restarted voters forget their rounds"
+                ))
+            };
+            simulate::<Nodes>(seed, Mutation { records, cause, ..Mutation::default() })
         },
-    },
-    InjectedBug {
-        name: "persist-after-use",
-        about: "A node uses the fencing tokens of a round before it has persisted the round",
-        run: |seed| {
-            simulate::<Nodes>(seed, Mutation { effects: persist_last, ..Mutation::default() })
-        },
-    },
-    InjectedBug {
-        name: "forget-creator",
-        about: "The fencing token does not contain the node that created the token",
-        run: |seed| {
-            simulate::<Nodes>(seed, Mutation { effects: omit_creator, ..Mutation::default() })
-        },
-    },
-    InjectedBug {
-        name: "no-increment",
-        about: "The fencing token changes with each new token only, not with each lock",
-        run: |seed| simulate::<Nodes>(seed, Mutation { effects: omit_hops, ..Mutation::default() }),
     },
 ];
 
-fn omit_creator(_: &TokenRing, effects: Vec<Effect<TokenRing>>) -> Vec<Effect<TokenRing>> {
-    let round = HOPS_PER_ROUND * (MAX_NODE_ID + 1);
-    renumber(effects, |fencing_token| {
-        fencing_token / round * round + fencing_token % HOPS_PER_ROUND
+/// Returns the token that a step has created, unless it is the first one of the ring.
+fn created(effects: &[Effect<TokenRing>]) -> Option<String> {
+    effects.iter().find_map(|effect| {
+        let Effect::Notify(Notification::Event(Event::Created(token))) = effect else {
+            return None;
+        };
+        (1 < token.round()).then(|| format!("token {token}"))
     })
 }
 
-fn omit_hops(_: &TokenRing, effects: Vec<Effect<TokenRing>>) -> Vec<Effect<TokenRing>> {
-    renumber(effects, |fencing_token| fencing_token / HOPS_PER_ROUND * HOPS_PER_ROUND)
-}
-
-/// Changes the fencing tokens that clients get.
-fn renumber(
-    mut effects: Vec<Effect<TokenRing>>,
-    change: impl Fn(u64) -> u64,
-) -> Vec<Effect<TokenRing>> {
-    for effect in &mut effects {
-        if let Effect::Notify(Notification::Response(_, Ok(fencing_token))) = effect {
-            fencing_token.0 = change(fencing_token.0);
-        }
-    }
-    effects
-}
-
-/// A ring and its clients in the simulator.
+/// A ring and its clients in the simulator. With `IS_ALONE`, each node is a quorum by itself, and
+/// partitions are the only faults.
 #[derive(Default)]
-struct Nodes;
+struct Ring<const IS_ALONE: bool>;
 
-impl Model for Nodes {
+type Nodes = Ring<false>;
+type Partitioned = Ring<true>;
+
+impl<const IS_ALONE: bool> Model for Ring<IS_ALONE> {
     type Protocol = TokenRing;
 
-    fn node(me: NodeId, records: Vec<u64>, _: u64) -> TokenRing {
+    fn fault_profile(default: FaultProfile) -> FaultProfile {
+        if !IS_ALONE {
+            return default;
+        }
+        let partitions =
+            Some(FaultRate { interval: 8 * TOKEN_TIMEOUT, duration: 3 * TOKEN_TIMEOUT });
+        FaultProfile { partitions, ..FaultProfile::reliable() }
+    }
+
+    fn node(me: NodeId, records: Vec<u64>, seed: u64) -> TokenRing {
         let member = |id| {
             let name = format!("l{id}");
             (NodeId(id), Member { address: format!("{name}:50091"), name })
         };
         let ring = (1..=Self::NODES).map(member).collect();
-        let [heartbeat, token_timeout, grace] = [20, 100, 30].map(Duration::from_millis);
-        TokenRing::new(Config { me, ring, heartbeat, token_timeout, grace }, &records)
+        let config = Config::new(me, ring, HEARTBEAT, TOKEN_TIMEOUT);
+        let quorum = if IS_ALONE { 1 } else { config.quorum };
+        TokenRing::new(Config { quorum, ..config }, &records, seed)
     }
 
     fn request(
@@ -96,15 +96,18 @@ impl Model for Nodes {
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
         let Notification::Response(request_id, outcome) = notification else { return None };
         let outcome = match outcome {
-            Ok(fencing_token) => Outcome::Succeeded(json!({ "fencing_token": fencing_token })),
+            Ok(Grant { fencing_token, waited, left }) => {
+                let valid_ms = (*waited + *left).as_millis() as u64;
+                Outcome::Succeeded(json!({ "fencing_token": fencing_token, "valid_ms": valid_ms }))
+            }
             Err(error) => Outcome::Failed(format!("{error:?}")),
         };
         Some((*request_id, outcome))
     }
 
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
-        let Notification::Event(Event::Created(fencing_token)) = notification else { return None };
-        Some(format!("{node} creates the token {fencing_token} after its token timeout"))
+        let Notification::Response(_, Ok(grant)) = notification else { return None };
+        Some(format!("{node} grants lock {}", grant.fencing_token))
     }
 }
 

@@ -5,13 +5,13 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use chassis::Environment;
 use chassis::Tls;
 use chassis::client::channel::{Connector, is_address};
-use chassis::platform::{Signal, StopSignal, StopSignals, send_signal};
+use chassis::platform::StopSignals;
 use clap::{ArgMatches, Args};
 use command::{
     Cache, Certs, Commands, Frontend, Node, Output, OutputStream, Program, Response, Usage,
@@ -230,18 +230,9 @@ impl Frontend for Terminal {
         &self,
         words: &[OsString],
         variables: &[(&str, String)],
+        lease_end: Instant,
     ) -> io::Result<Program> {
-        let mut signals = StopSignals::listen()?.with_hang_up()?;
-        let program = Program::start(words, variables)?;
-        if let Some(pid) = program.pid() {
-            // Forwards every stop signal except Ctrl-C, which the terminal sends directly.
-            tokio::spawn(async move {
-                while signals.next().await == StopSignal::Interrupt {}
-                // The program may have just exited.
-                let _ = send_signal(pid, Signal::Terminate);
-            });
-        }
-        Ok(program)
+        Program::start(words, variables, lease_end)
     }
 
     fn escaped(&self) -> bool {

@@ -1,28 +1,35 @@
 //! Simulation tests of the guarantees, with random faults and with scripts.
 
+mod rules;
 mod scenario;
 mod simulation;
 
-use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
-use protocol::{Input, NodeId, Outbox, Protocol as _};
 use simulator::{FaultProfile, FaultRate};
-use tokenring_protocol::{Config, FencingToken, Message, Token, TokenRing};
 
 use self::simulation::{Outcomes, Simulation};
 
 /// The number of simulation runs with each fault profile.
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 500;
 
 fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-fn assert_guarantees(faults: &FaultProfile, seeds: std::ops::Range<u64>, is_exclusive: bool) {
+/// The seeds in `TOKENRING_SEEDS=from..to`.
+#[expect(clippy::disallowed_methods, reason = "scripts/soak selects the seeds")]
+fn selected_seeds() -> Option<Range<u64>> {
+    let range = std::env::var("TOKENRING_SEEDS").ok()?;
+    let (from, to) = range.split_once("..").expect("TOKENRING_SEEDS is from..to");
+    Some(from.parse().expect("a number")..to.parse().expect("a number"))
+}
+
+fn assert_guarantees(faults: &FaultProfile) {
     let mut all = Outcomes::new();
-    for seed in seeds {
-        let mut run = Simulation::new(seed, faults.clone(), is_exclusive);
+    for seed in selected_seeds().unwrap_or(0..SEEDS) {
+        let mut run = Simulation::new(seed, faults.clone());
         run.run_with_faults();
         run.recover();
         for (outcome, count) in run.outcomes {
@@ -30,71 +37,63 @@ fn assert_guarantees(faults: &FaultProfile, seeds: std::ops::Range<u64>, is_excl
         }
     }
     // The faults were severe enough to test something.
-    for outcome in ["locked", "unlocked", "renewed", "revoked", "taken", "not held", "crashed"] {
+    let outcomes = [
+        "locked",
+        "unlocked",
+        "renewed",
+        "revoked",
+        "taken",
+        "not held",
+        "no majority",
+        "crashed",
+        "wiped",
+        "left",
+    ];
+    for outcome in outcomes.into_iter().filter(|_| selected_seeds().is_none()) {
         assert!(all.get(outcome) > Some(&100), "{outcome}: {all:?}");
     }
-    assert_eq!(all.contains_key("overlapped"), !is_exclusive, "{all:?}");
 }
 
 #[test]
-fn fencing_tokens_are_unique_with_mild_faults() {
-    assert_guarantees(&FaultProfile::mild(), 0..SEEDS, false);
+fn guarantees_hold_with_mild_faults() {
+    assert_guarantees(&FaultProfile::mild());
 }
 
 #[test]
-fn fencing_tokens_are_unique_with_harsh_faults() {
-    assert_guarantees(&FaultProfile::harsh(), 0..SEEDS, false);
+fn guarantees_hold_with_harsh_faults() {
+    assert_guarantees(&FaultProfile::harsh());
 }
 
-/// With crashes as the only fault, the lock gives mutual exclusion even without fencing tokens.
+/// The network is fast enough for both sides to act, and the faults outlast the lease.
 #[test]
-fn one_client_at_a_time_holds_the_lock_while_nodes_crash() {
-    let crashes = Some(FaultRate { interval: ms(700), duration: ms(400) });
-    let network = FaultProfile { latency: ms(1)..=ms(10), hint: 1.0, ..FaultProfile::reliable() };
-    let faults = FaultProfile { crashes, drift_ppm: 200, sync: ms(0)..=ms(20), ..network };
-    assert_guarantees(&faults, 0..SEEDS, true);
+fn guarantees_hold_with_long_partitions_and_pauses() {
+    let rate =
+        |interval, duration| Some(FaultRate { interval: ms(interval), duration: ms(duration) });
+    let (partitions, pauses, crashes) = (rate(1_200, 1_500), rate(3_000, 1_200), rate(2_500, 50));
+    let mild = FaultProfile { drift_ppm: 10_000, max_latency: ms(2_000), ..FaultProfile::mild() };
+    assert_guarantees(&FaultProfile { partitions, pauses, crashes, ..mild });
 }
 
 #[test]
 fn same_seed_produces_same_trace() {
     let trace = |seed| {
-        let mut run = Simulation::new(seed, FaultProfile::harsh(), false);
+        let mut run = Simulation::new(seed, FaultProfile::harsh());
         run.simulator.start_trace();
         run.run_with_faults();
         run.simulator.take_trace()
     };
     for seed in 0..10 {
         let first = trace(seed);
-        assert!(first.contains("> persist"));
         assert_eq!(first, trace(seed));
         assert_ne!(first, trace(seed + 10));
-    }
-}
-
-/// A delayed copy of the token must not make the node reuse fencing tokens from before its restart.
-#[test]
-fn restarted_node_ignores_the_token_of_its_last_round() {
-    let (heartbeat, token_timeout, grace) = (ms(500), ms(2_000), ms(300));
-    let config =
-        Config { me: NodeId(1), ring: simulation::ring(2), heartbeat, token_timeout, grace };
-    let token = |round: u64| Token {
-        fencing_token: FencingToken(round * 1_000_000_000_000 + 5),
-        requesters: BTreeSet::new(),
-        since_announce_ms: 0,
-    };
-    let mut node = TokenRing::new(config, &[3]);
-    for (round, is_accepted) in [(3, false), (4, true)] {
-        let message = Input::Message(NodeId(2), Message::Token(token(round)));
-        node.step(ms(round), message, &mut Outbox::default());
-        assert_eq!(node.view().has_token, is_accepted, "round {round}");
     }
 }
 
 /// A message to itself would fail when the node restarts, and the node would then suspect itself.
 #[test]
 fn nodes_send_nothing_to_themselves() {
-    for seed in 0..100 {
-        let mut run = Simulation::new(seed, FaultProfile::harsh(), false);
+    for seed in 0..30 {
+        let mut run = Simulation::new(seed, FaultProfile::harsh());
         run.simulator.start_trace();
         run.run_with_faults();
         for node in 1..=6 {

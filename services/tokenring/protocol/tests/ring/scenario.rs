@@ -1,12 +1,13 @@
-//! The golden scripts: three nodes, l1 to l3, and their clients. The traces hide timers, the first
-//! `Join` messages, announcements, and the receipt of messages.
+//! The golden scripts: three nodes, l1 to l3, and their clients. The traces hide timers, probes,
+//! announcements, the messages about leases, and the receipt of messages.
 //!
 //! | command | effect |
 //! |---|---|
+//! | `ring` | starts all nodes, and hides how they create the token, which is then at n1 |
 //! | `request n1 lock 7` | a client requests the lock, with the request id 7 |
 //! | `request n1 try 7` | … and does not wait |
-//! | `request n1 unlock 8 1001000000003` | releases the lock with this fencing token |
-//! | `request n1 renew 8 1001000000003` | extends the lease by 5 s |
+//! | `request n1 unlock 8` | releases the latest lock |
+//! | `request n1 renew 8` | extends its lease |
 //! | `request n1 leave 9` | the node stops |
 //! | `everything` | shows what is hidden from now on |
 
@@ -15,9 +16,9 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use protocol::{NodeId, RequestId};
-use simulator::Simulator;
 use simulator::script::Scenario;
-use tokenring_protocol::{Config, FencingToken, Lock, Request, TokenRing};
+use simulator::{Simulator, Step};
+use tokenring_protocol::{Config, FencingToken, Lock, Notification, Request, TokenRing};
 
 use crate::ms;
 use crate::simulation::ring;
@@ -25,14 +26,15 @@ use crate::simulation::ring;
 #[derive(Default)]
 pub(crate) struct Script {
     shows_everything: bool,
+    /// The fencing token of the latest lock.
+    latest: FencingToken,
 }
 
 impl Scenario for Script {
     type Protocol = TokenRing;
 
-    fn create(me: NodeId, records: Vec<u64>, _: u64) -> TokenRing {
-        let (heartbeat, token_timeout, grace) = (ms(500), ms(2_000), ms(300));
-        TokenRing::new(Config { me, ring: ring(3), heartbeat, token_timeout, grace }, &records)
+    fn create(me: NodeId, records: Vec<u64>, seed: u64) -> TokenRing {
+        TokenRing::new(Config::new(me, ring(3), ms(500), ms(4_500)), &records, seed)
     }
 
     fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {
@@ -44,36 +46,44 @@ impl Scenario for Script {
                 let (lease, is_try) = (Duration::from_secs(5), verb == "try");
                 Ok(Request::Lock(request_id, Lock { label: "script".into(), lease, is_try }))
             }
-            "renew" | "unlock" => {
-                let fencing_token =
-                    FencingToken(words.next_pos().ok_or("missing fencing token")?.parse()?);
-                Ok(match verb {
-                    "renew" => Request::Renew(request_id, fencing_token),
-                    _ => Request::Unlock(request_id, fencing_token),
-                })
-            }
+            "renew" => Ok(Request::Renew(request_id, self.latest)),
+            "unlock" => Ok(Request::Unlock(request_id, self.latest)),
             verb => Err(format!("unknown request: {verb}").into()),
         }
     }
 
     fn command(
         &mut self,
-        _: &mut Simulator<TokenRing>,
+        simulator: &mut Simulator<TokenRing>,
         name: &str,
         _: &mut ArgumentConsumer<'_>,
     ) -> Result<bool, Box<dyn Error>> {
         self.shows_everything |= name == "everything";
-        Ok(name == "everything")
+        if name == "ring" {
+            (1..=3).for_each(|node| simulator.start(NodeId(node)));
+            simulator.run_until(ms(500), |_, _| ());
+            simulator.take_trace();
+        }
+        Ok(["everything", "ring"].contains(&name))
+    }
+
+    fn on_step(&mut self, _: &mut Simulator<TokenRing>, step: Step<TokenRing>) {
+        for notification in step.notifications {
+            if let Notification::Response(_, Ok(grant)) = notification {
+                self.latest = grant.fencing_token;
+            }
+        }
     }
 
     fn format_trace(&mut self, trace: String) -> String {
         let hidden = [
             "Announce(",
-            "recovered_round: 0",
+            "Ack(",
+            "LeaseRequest(",
+            "Probe",
             "arm ",
             "< start",
             "< timeout Heartbeat",
-            "Ring(",
             "< from ",
         ];
         let is_shown =

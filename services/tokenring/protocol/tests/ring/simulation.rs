@@ -1,20 +1,27 @@
 //! Simulation runs with random faults, and clients that lock, renew, unlock, give up or vanish.
+//!
+//! The invariants are those of the clients, in the real time of the simulator. A client's clock is
+//! as slow as the limit allows, so that it believes in its lock for as long as possible.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use protocol::{NodeId, Protocol as _, RequestId};
 use rand::Rng as _;
 use simulator::{FaultProfile, Simulator, Step};
 use tokenring_protocol::{
-    Config, Error, FencingToken, Lock, Member, Notification, Request, Ring, TokenRing, View,
+    Config, Error, FencingToken, Grant, Lock, Member, Notification, Request, Ring, TokenRing, View,
 };
 
 use crate::ms;
 
+const HEARTBEAT: Duration = Duration::from_millis(100);
+const TOKEN_TIMEOUT: Duration = Duration::from_millis(900);
 /// Clients request the lock for this long.
-const DURATION: Duration = Duration::from_secs(8);
-/// The ring must converge within this time after the faults end.
+const DURATION: Duration = Duration::from_secs(12);
+/// The ring must serve all clients and converge within this time after the faults end.
 const RECOVERY: Duration = Duration::from_secs(40);
 
 pub(crate) fn ring(nodes: u64) -> Ring {
@@ -22,28 +29,34 @@ pub(crate) fn ring(nodes: u64) -> Ring {
     (1..=nodes).map(|id| (NodeId(id), member(id))).collect()
 }
 
-/// An operation of a client.
+/// An operation of a client, or a fault that the simulator does not have.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Operation {
     Lock,
     Renew(FencingToken),
     Unlock(FencingToken),
+    /// The node passes the token on and restarts.
+    Leave,
+    /// The node restarts with an empty disk.
+    Wipe,
 }
 
 /// A simulation run with a few nodes and their clients.
 pub(crate) struct Simulation {
     pub(crate) simulator: Simulator<TokenRing>,
     nodes: u64,
-    /// Whether two clients must never have the lock at the same time.
-    is_exclusive: bool,
+    /// The simulator deletes no records, so a wipe hides this many of a node's first records.
+    wiped: Rc<RefCell<BTreeMap<NodeId, usize>>>,
     /// The scheduled operations, by time.
     schedule: BTreeMap<(Duration, u64), (NodeId, Operation)>,
-    /// Requests without a response.
-    pending: BTreeMap<RequestId, (NodeId, Operation)>,
+    /// Requests without a response, and when they were sent.
+    pending: BTreeMap<RequestId, (NodeId, Operation, Duration)>,
     request_ids: u64,
     used: BTreeSet<FencingToken>,
-    /// The locks that are held.
-    held: BTreeMap<FencingToken, NodeId>,
+    /// The highest fencing token that a client has received, by the time when it changed.
+    highest: BTreeMap<Duration, FencingToken>,
+    /// Until when each client believes that it holds its lock, even if its node has crashed.
+    held: BTreeMap<FencingToken, Duration>,
     pub(crate) outcomes: Outcomes,
 }
 
@@ -51,33 +64,35 @@ pub(crate) struct Simulation {
 pub(crate) type Outcomes = BTreeMap<&'static str, u64>;
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, faults: FaultProfile, is_exclusive: bool) -> Self {
-        let mut generator =
-            Simulator::<TokenRing>::new(seed, [], |_, _, _| unreachable!("no nodes"));
-        let nodes = generator.random().random_range(1..=6);
-        let make = move |me, records: Vec<u64>, _| {
-            let (heartbeat, token_timeout, grace) = (ms(500), ms(2_000), ms(300));
-            TokenRing::new(
-                Config { me, ring: ring(nodes), heartbeat, token_timeout, grace },
-                &records,
-            )
+    pub(crate) fn new(seed: u64, faults: FaultProfile) -> Self {
+        let nodes = [3, 5, 1, 3, 5, 2, 3, 5, 4, 6][seed as usize % 10];
+        let wiped = Rc::new(RefCell::new(BTreeMap::new()));
+        let hidden = wiped.clone();
+        let make = move |me, records: Vec<u64>, seed| {
+            let records = &records[hidden.borrow().get(&me).copied().unwrap_or(0)..];
+            TokenRing::new(Config::new(me, ring(nodes), HEARTBEAT, TOKEN_TIMEOUT), records, seed)
         };
         let mut simulator = Simulator::new(seed, (1..=nodes).map(NodeId), make);
         simulator.set_fault_profile(faults);
         let mut run = Self {
             simulator,
             nodes,
-            is_exclusive,
+            wiped,
             schedule: BTreeMap::new(),
             pending: BTreeMap::new(),
             request_ids: 0,
             used: BTreeSet::new(),
+            highest: BTreeMap::new(),
             held: BTreeMap::new(),
             outcomes: Outcomes::new(),
         };
-        for _ in 0..40 {
-            let node = NodeId(run.simulator.random().random_range(1..=nodes));
-            run.schedule_within(DURATION, node, Operation::Lock);
+        for (operation, count) in
+            [(Operation::Lock, 60), (Operation::Wipe, 4), (Operation::Leave, 1)]
+        {
+            for _ in 0..count {
+                let node = NodeId(run.simulator.random().random_range(1..=nodes));
+                run.schedule_within(DURATION, node, operation);
+            }
         }
         run
     }
@@ -93,14 +108,25 @@ impl Simulation {
         self.run_until(DURATION);
     }
 
-    /// Ends all faults, and checks that all clients are served and the ring converges.
+    /// Ends all faults, and checks that the ring converges and then serves a client at each node.
     pub(crate) fn recover(&mut self) {
         self.simulator.heal();
         self.simulator.set_fault_profile(FaultProfile::reliable());
+        self.converge();
+        // Messages from the time of the faults may still disturb the ring.
+        self.run_until(self.simulator.now() + ms(2_000) + 2 * TOKEN_TIMEOUT);
+        self.converge();
+        let before = self.used.len();
+        (1..=self.nodes).for_each(|node| self.request_lock(NodeId(node), false));
+        self.converge();
+        assert_eq!((self.used.len() - before) as u64, self.nodes, "{:#?}", self.views());
+    }
+
+    fn converge(&mut self) {
         let end = self.simulator.now() + RECOVERY;
         while !self.has_converged() {
             assert!(self.simulator.now() < end, "{:#?} {:?}", self.views(), self.pending);
-            self.run_until(self.simulator.now() + ms(100));
+            self.run_until(self.simulator.now() + ms(70));
         }
     }
 
@@ -111,73 +137,114 @@ impl Simulation {
     /// Whether no request is pending, there is one token, and all nodes agree.
     fn has_converged(&self) -> bool {
         let views = self.views();
-        let tokens = views.iter().filter(|view| view.has_token).count();
         let round = views.iter().map(|view| view.fencing_token.round()).max();
         let agrees = |view: &View| {
             Some(view.fencing_token.round()) == round
-                && view.ring.len() as u64 == self.nodes
+                && view.is_ready
+                && view.is_voter
                 && view.ring.iter().all(|member| !member.suspected)
         };
         self.schedule.is_empty()
             && self.pending.is_empty()
-            && tokens == 1
+            && views.len() as u64 == self.nodes
+            && views.iter().filter(|view| view.has_token).count() == 1
             && views.iter().all(agrees)
     }
 
     fn run_until(&mut self, until: Duration) {
-        while let Some(entry) = self.schedule.first_entry().filter(|entry| entry.key().0 <= until) {
-            let ((at, _), (node, operation)) = entry.remove_entry();
-            self.simulate_until(at);
-            self.submit(node, operation);
-        }
-        self.simulate_until(until);
-    }
-
-    fn simulate_until(&mut self, until: Duration) {
-        while let Some(step) = self.simulator.step_until(until) {
-            self.on_step(step);
-        }
-    }
-
-    fn submit(&mut self, node: NodeId, operation: Operation) {
-        if !self.simulator.is_up(node) {
-            return;
-        }
-        self.request_ids += 1;
-        let request_id = RequestId(self.request_ids);
-        let random = self.simulator.random();
-        let request = match operation {
-            Operation::Lock => {
-                let (lease, is_try) =
-                    (ms(random.random_range(200..1_000)), random.random_bool(0.2));
-                Request::Lock(request_id, Lock { label: String::new(), lease, is_try })
+        loop {
+            let next = self.schedule.first_key_value().map_or(until, |((at, _), _)| *at);
+            if let Some(step) = self.simulator.step_until(next.min(until)) {
+                self.on_step(step);
+            } else if let Some(entry) = self.schedule.first_entry().filter(|_| next <= until) {
+                let (node, operation) = entry.remove();
+                self.perform(node, operation);
+            } else {
+                return;
             }
-            Operation::Renew(fencing_token) => Request::Renew(request_id, fencing_token),
-            Operation::Unlock(fencing_token) => Request::Unlock(request_id, fencing_token),
+        }
+    }
+
+    fn perform(&mut self, node: NodeId, operation: Operation) {
+        match operation {
+            Operation::Lock => {
+                let is_try = self.simulator.random().random_bool(0.2);
+                self.request_lock(node, is_try);
+            }
+            Operation::Renew(fencing_token) => {
+                self.request(node, operation, |id| Request::Renew(id, fencing_token));
+            }
+            Operation::Unlock(fencing_token) => {
+                self.held.remove(&fencing_token);
+                self.request(node, operation, |id| Request::Unlock(id, fencing_token));
+            }
+            Operation::Leave => self.request(node, operation, Request::Leave),
+            Operation::Wipe => self.wipe(node),
+        }
+    }
+
+    fn request_lock(&mut self, node: NodeId, is_try: bool) {
+        let lease = ms(self.simulator.random().random_range(100..2_000));
+        let lock = Lock { label: String::new(), lease, is_try };
+        self.request(node, Operation::Lock, |request_id| Request::Lock(request_id, lock));
+    }
+
+    fn request(
+        &mut self,
+        node: NodeId,
+        operation: Operation,
+        request: impl FnOnce(RequestId) -> Request,
+    ) {
+        if self.simulator.is_up(node) {
+            self.request_ids += 1;
+            let request_id = RequestId(self.request_ids);
+            self.simulator.request(node, request(request_id));
+            self.pending.insert(request_id, (node, operation, self.simulator.now()));
+        }
+    }
+
+    /// Wipes a node, unless the disks of a majority would be empty. Over time, all may be wiped.
+    fn wipe(&mut self, node: NodeId) {
+        let is_empty = |other: &NodeId| {
+            let hidden = self.wiped.borrow().get(other).copied().unwrap_or(0);
+            *other == node || self.simulator.records(*other).len() == hidden
         };
-        self.simulator.request(node, request);
-        self.pending.insert(request_id, (node, operation));
+        if (1..=self.nodes).map(NodeId).filter(is_empty).count() as u64 * 2 < self.nodes {
+            self.restart(node);
+            self.wiped.borrow_mut().insert(node, self.simulator.records(node).len());
+            self.count("wiped");
+        }
+    }
+
+    fn restart(&mut self, node: NodeId) {
+        self.simulator.crash(node);
+        self.forget_requests(node);
+        self.simulator.start(node);
+    }
+
+    fn forget_requests(&mut self, node: NodeId) {
+        self.pending.retain(|_, (other, ..)| *other != node);
     }
 
     fn on_step(&mut self, step: Step<TokenRing>) {
+        let mut has_left = false;
         for notification in step.notifications {
             match notification {
                 Notification::Response(request_id, outcome) => {
-                    let (node, operation) =
+                    let (node, operation, sent_at) =
                         self.pending.remove(&request_id).expect("one outcome each");
-                    self.on_response(node, operation, outcome);
+                    has_left |= operation == Operation::Leave;
+                    self.on_response(node, operation, sent_at, outcome);
                 }
-                Notification::Revoked(fencing_token, _) => {
-                    self.count("revoked");
-                    assert_eq!(self.held.remove(&fencing_token), Some(step.node), "it was held");
-                }
-                Notification::Ring(_) | Notification::Event(_) => (),
+                Notification::Revoked(..) => self.count("revoked"),
+                Notification::Ready(_) | Notification::Event(_) => (),
             }
         }
         if step.crashed {
             self.count("crashed");
-            self.pending.retain(|_, (node, _)| *node != step.node);
-            self.held.retain(|_, node| *node != step.node);
+            self.forget_requests(step.node);
+        } else if has_left {
+            self.restart(step.node);
         }
     }
 
@@ -189,49 +256,47 @@ impl Simulation {
         &mut self,
         node: NodeId,
         operation: Operation,
-        outcome: Result<FencingToken, Error>,
+        sent_at: Duration,
+        outcome: Result<Grant, Error>,
     ) {
         match (operation, outcome) {
-            (Operation::Lock, Ok(fencing_token)) => {
-                assert!(self.used.insert(fencing_token), "{fencing_token:?} is used twice");
-                assert!(
-                    !self.is_exclusive || self.held.is_empty(),
-                    "{fencing_token:?} {:?}",
-                    self.held
-                );
-                if !self.held.is_empty() {
-                    self.count("overlapped");
-                }
+            (Operation::Lock, Ok(grant)) => {
                 self.count("locked");
-                self.held.insert(fencing_token, node);
-                self.use_lock(node, fencing_token);
+                assert!(self.used.insert(grant.fencing_token), "{grant:?} is used twice");
+                let before = self.highest.range(..sent_at).next_back().map(|(_, token)| *token);
+                assert!(before < Some(grant.fencing_token), "{grant:?} follows {before:?}");
+                self.hold(node, grant, sent_at);
             }
-            (Operation::Lock, Err(error)) => {
-                assert_eq!(error, Error::Taken);
-                self.count("taken");
-            }
-            (Operation::Renew(fencing_token), Ok(_)) => {
+            (Operation::Renew(_), Ok(grant)) => {
                 self.count("renewed");
-                self.use_lock(node, fencing_token);
+                self.hold(node, grant, sent_at);
             }
-            (Operation::Unlock(fencing_token), Ok(_)) => {
-                self.count("unlocked");
-                assert!(self.held.remove(&fencing_token).is_some(), "{fencing_token:?} was held");
-            }
-            (Operation::Renew(fencing_token) | Operation::Unlock(fencing_token), Err(error)) => {
-                assert_eq!(error, Error::NotHeld);
-                self.count("not held");
-                assert!(!self.held.contains_key(&fencing_token), "{fencing_token:?} is held");
-            }
+            (Operation::Unlock(_), Ok(_)) => self.count("unlocked"),
+            (Operation::Leave | Operation::Wipe, Ok(_)) => self.count("left"),
+            (_, Err(Error::Taken)) => self.count("taken"),
+            (_, Err(Error::NotHeld)) => self.count("not held"),
+            (_, Err(Error::NoMajority)) => self.count("no majority"),
+            (_, Err(Error::Stopping | Error::QueueFull)) => (),
         }
     }
 
-    /// The client unlocks soon or late, renews the lock, or vanishes.
-    fn use_lock(&mut self, node: NodeId, fencing_token: FencingToken) {
+    /// Checks that the client is the only holder. It then unlocks, renews or vanishes.
+    fn hold(&mut self, node: NodeId, grant: Grant, sent_at: Duration) {
+        let Grant { fencing_token, waited, left } = grant;
+        let (now, until) = (self.simulator.now(), sent_at + (waited + left) * 100 / 99);
+        let highest = self.highest.values().next_back().copied().unwrap_or_default();
+        self.highest.insert(now, highest.max(fencing_token));
+        if until <= now {
+            return;
+        }
+        self.held.retain(|other, until| *other != fencing_token && now < *until);
+        assert!(self.held.is_empty(), "{grant:?} overlaps {:?}", self.held);
+        assert!(highest <= fencing_token, "{grant:?} follows {highest:?}");
+        self.held.insert(fencing_token, until);
         let (time, operation) = match self.simulator.random().random_range(0..10) {
-            0..=4 => (ms(50), Operation::Unlock(fencing_token)),
-            5..=6 => (ms(1_000), Operation::Unlock(fencing_token)),
-            7..=8 => (ms(300), Operation::Renew(fencing_token)),
+            0..=3 => (ms(50), Operation::Unlock(fencing_token)),
+            4 => (ms(1_000), Operation::Unlock(fencing_token)),
+            5..=8 => (ms(300), Operation::Renew(fencing_token)),
             _ => return,
         };
         self.schedule_within(time, node, operation);

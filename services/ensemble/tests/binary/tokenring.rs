@@ -1,0 +1,167 @@
+//! `ensemble tokenring lock -- COMMAND` with real nodes: no process of the command is left when the
+//! next client gets the lock.
+
+use std::fs;
+use std::process::{Child, Command};
+
+use rustix::process::Signal;
+
+use crate::sandbox::{Sandbox, eventually, free_ports, is_alive, send};
+
+const PATH: &str = "/usr/bin:/bin";
+/// Longer than the default, so that a busy machine costs no command its lock.
+const TOKEN_TIMEOUT_MS: &str = "9000";
+/// Ignores SIGTERM, and so does its child. It writes both process ids into a file.
+const STUBBORN: &str = "trap '' TERM; sleep 600 & echo $$ $! > new; mv new pids; wait";
+/// Fails if one of those processes exists.
+const NONE_LEFT: &str = "for pid in $(cat pids); do ! kill -0 $pid 2>/dev/null || exit 9; done";
+
+/// Three nodes, whose disks are in the sandbox.
+struct Ring {
+    sandbox: Sandbox,
+    addresses: Vec<String>,
+    nodes: Vec<Process>,
+}
+
+/// A process that is killed on drop.
+struct Process(Child);
+
+impl Process {
+    fn start(command: &mut Command) -> Self {
+        Self(command.spawn().expect("started"))
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        eventually("the process exits", || self.0.try_wait().expect("a child process")).code()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Ring {
+    fn start() -> Self {
+        let mut sandbox = Sandbox::empty();
+        sandbox.variables.push(("PATH".to_owned(), PATH.to_owned()));
+        let addresses: Vec<_> = free_ports(3).iter().map(|it| format!("127.0.0.1:{it}")).collect();
+        let machines = (0..).zip(&addresses).map(|(id, address)| format!("l{id}={address}"));
+        let machines = machines.collect::<Vec<_>>().join(",");
+        let start = |id| {
+            let mut command = sandbox.command(&["role", "tokenring-node", &format!("l{id}")]);
+            command.env("TOKENRING_MACHINES", &machines).env("ENSEMBLE_LOG", "error");
+            Process::start(command.env("TOKENRING_TOKEN_TIMEOUT_MS", TOKEN_TIMEOUT_MS))
+        };
+        let nodes = (0..3).map(start).collect();
+        Self { sandbox, addresses, nodes }
+    }
+
+    fn lock(&self, node: usize, words: &[&str]) -> Command {
+        let options = ["tokenring", "--endpoints", &self.addresses[node], "--timeout", "120"];
+        self.sandbox.command(&[&options[..], &["lock"], words].concat())
+    }
+
+    /// Runs a script under the lock of the first node, and waits until it has written its pids.
+    fn hold(&self, script: &str) -> Process {
+        let wrapper = Process::start(&mut self.lock(0, &["--", "sh", "-c", script]));
+        eventually("the command runs", || self.has_file("pids").then_some(()));
+        wrapper
+    }
+
+    fn has_file(&self, name: &str) -> bool {
+        self.sandbox.path().join(name).exists()
+    }
+
+    fn assert_next_holder_is_alone(&self) {
+        let status = self.lock(1, &["--", "sh", "-c", NONE_LEFT]).status().expect("started");
+        assert!(status.success(), "{status}");
+    }
+}
+
+#[test]
+fn command_ends_before_the_next_lock_when_its_node_fails() {
+    let rings = [Signal::KILL, Signal::STOP, Signal::TERM].map(|signal| {
+        let ring = Ring::start();
+        (ring.hold(STUBBORN), ring, signal)
+    });
+    std::thread::scope(|scope| {
+        for (mut wrapper, ring, signal) in rings {
+            scope.spawn(move || {
+                send(ring.nodes[0].0.id(), signal);
+                ring.assert_next_holder_is_alone();
+                assert_eq!(wrapper.exit_code(), Some(3), "{signal:?}");
+            });
+        }
+    });
+}
+
+#[test]
+fn command_ends_before_the_next_lock_when_the_wrapper_gets_a_signal() {
+    let ring = Ring::start();
+    for signal in [Signal::KILL, Signal::STOP, Signal::TERM] {
+        let wrapper = ring.hold(STUBBORN);
+        send(wrapper.0.id(), signal);
+        ring.assert_next_holder_is_alone();
+        fs::remove_file(ring.sandbox.path().join("pids")).expect("it exists");
+    }
+}
+
+#[test]
+fn command_gets_the_signals_of_the_wrapper_and_decides_the_exit_code() {
+    let ring = Ring::start();
+    for (signal, code) in [(Signal::TERM, 5), (Signal::INT, 6)] {
+        let script = "trap 'exit 5' TERM; trap 'exit 6' INT; touch pids; while :; do sleep 1; done";
+        let mut wrapper = ring.hold(script);
+        send(wrapper.0.id(), signal);
+        assert_eq!(wrapper.exit_code(), Some(code));
+        fs::remove_file(ring.sandbox.path().join("pids")).expect("it exists");
+    }
+}
+
+#[test]
+fn children_end_with_the_command_and_a_command_that_cannot_start_frees_the_lock() {
+    let ring = Ring::start();
+    let script = "sleep 600 & echo $! $ENSEMBLE_FENCE > new; mv new pids; exit 7";
+    assert_eq!(ring.hold(script).exit_code(), Some(7));
+    let text = fs::read_to_string(ring.sandbox.path().join("pids")).expect("written");
+    let (pid, fencing_token) = text.trim().split_once(' ').expect("two numbers");
+    assert!(!is_alive(pid.parse().expect("a number")));
+    assert!(0 < fencing_token.parse::<u64>().expect("a number"));
+
+    let output = ring.lock(0, &["--", "no-such-program"]).output().expect("started");
+    assert_eq!(output.status.code(), Some(127));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no-such-program"), "{output:?}");
+    assert!(ring.lock(0, &["--try", "--", "true"]).status().expect("started").success());
+}
+
+/// `script` of util-linux provides the terminal.
+#[cfg(target_os = "linux")]
+#[test]
+fn command_reads_the_terminal_gets_ctrl_c_and_gives_the_terminal_back() {
+    use std::io::Write as _;
+
+    let ring = Ring::start();
+    let inner = "trap 'exit 6' INT; read line; touch $line; while :; do sleep 1; done";
+    ring.sandbox.write("inner", inner);
+    let (ensemble, address) = (env!("CARGO_BIN_EXE_ensemble"), &ring.addresses[0]);
+    // With its output in a file, the command gets the terminal only when it reads from it.
+    for (name, redirection) in [("direct", ""), ("redirected", "> output")] {
+        let lock = format!("{ensemble} tokenring --endpoints {address} lock -- sh inner");
+        let outer = format!("{lock} {redirection}; touch {name}-$?; read line; touch $line");
+        let mut command = Command::new("script");
+        command.args(["--quiet", "--command", &outer, "/dev/null"]).env_clear().env("PATH", PATH);
+        command.current_dir(ring.sandbox.path()).stdout(std::process::Stdio::null());
+        let mut terminal = Process::start(command.stdin(std::process::Stdio::piped()));
+        let mut keyboard = terminal.0.stdin.take().expect("a pipe");
+        // Ctrl-Z and Ctrl-C.
+        let keys = [format!("{name}\n"), "\x1a\x03".to_owned(), format!("{name}-end\n")];
+        for (keys, suffix) in keys.iter().zip(["", "-6", "-end"]) {
+            keyboard.write_all(keys.as_bytes()).expect("it reads");
+            let file = format!("{name}{suffix}");
+            eventually(&file, || ring.has_file(&file).then_some(()));
+        }
+    }
+}

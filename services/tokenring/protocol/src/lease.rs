@@ -1,0 +1,156 @@
+//! For how long a token is valid (Gray and Cheriton, *Leases*, 1989; with a majority as the grantor
+//! in Chandra, Griesemer and Redstone, *Paxos made live*, 2007, section 5.2).
+//!
+//! A node that receives an announcement *promises* not to vote for another token for the token
+//! timeout. A node has a *lease* while the promises of a majority last. Any two majorities share a
+//! node, so no new token is created during a lease.
+//!
+//! The lease belongs to the round and not to the holder, so passing the token needs no majority.
+//! Each node measures the lease on its own clock, from the time when it *sent* its request, because
+//! the response may be delayed for any time. Only announcements extend a promise, so a lost token
+//! expires however many nodes wait for it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::{NodeId, Outbox};
+
+use crate::{Ack, Error, LeaseRequest, Message, Notification, Timer, TokenRing};
+
+/// Returns a time on one clock that has certainly not passed on a clock that is 3 % faster.
+pub fn shorten_for_drift(time: Duration) -> Duration {
+    time - time / 32
+}
+
+/// A node's promise not to vote for a new token.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Promise {
+    /// The round that it protects. `None` if a restart has erased it.
+    pub(crate) round: Option<u64>,
+    pub(crate) until: Duration,
+}
+
+/// What this node knows of the promises for the round of its highest fencing token.
+#[derive(Debug, Default)]
+pub(crate) struct Lease {
+    /// The time until which the promise of each node certainly lasts.
+    promises: BTreeMap<NodeId, Duration>,
+    /// The time until which the promises of a majority last.
+    end: Duration,
+    /// The earliest time for the next [`LeaseRequest`].
+    next_request_at: Duration,
+}
+
+impl Lease {
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+/// Whether a node can serve clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Readiness {
+    /// It has had no lease yet. Clients wait.
+    Starting,
+    /// It has a lease, or had one so recently that a new token may be about to be created.
+    Ready,
+    /// Clients are rejected, so that they try another node.
+    NoMajority,
+}
+
+impl TokenRing {
+    pub(crate) fn lease_left(&self) -> Duration {
+        self.lease.end.saturating_sub(self.now)
+    }
+
+    /// Whether the lease is about as long as it can be.
+    pub(crate) fn has_fresh_lease(&self) -> bool {
+        shorten_for_drift(self.config.token_timeout)
+            <= self.lease_left() + 2 * self.config.heartbeat
+    }
+
+    /// Promises not to replace the token of this round, unless this node is in a later one.
+    pub(crate) fn promise(&mut self, round: u64, out: &mut Outbox<Self>) {
+        if self.round.is_none_or(|own| round < own) {
+            return;
+        }
+        self.enter_round(round, out);
+        let timeout = self.config.token_timeout;
+        self.promise = Promise { round: Some(round), until: self.now + timeout };
+        if self.token.is_none() {
+            (self.election, self.attempts) = (None, 0);
+        }
+        self.arm_token_timeout(timeout, out);
+    }
+
+    /// Returns how much longer this node's promise for a round lasts.
+    fn promise_left(&self, round: u64) -> Duration {
+        match self.round == Some(round) && self.promise.round == Some(round) {
+            true => self.promise.until.saturating_sub(self.now),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Reports this node's promise without extending it.
+    pub(crate) fn acknowledge(&self, to: NodeId, request: LeaseRequest, out: &mut Outbox<Self>) {
+        let ack = Ack {
+            request,
+            incarnation: self.incarnation,
+            round: self.round.unwrap_or(0),
+            promised_us: self.promise_left(request.round).as_micros() as u64,
+        };
+        out.send(to, Message::Ack(ack));
+    }
+
+    /// Asks for the promises if clients need a fresh lease, or if the node would not stay ready.
+    pub(crate) fn refresh_lease(&mut self, out: &mut Outbox<Self>) {
+        let is_needed = match self.waiters.is_empty() {
+            true => self.lease_left() < self.config.token_timeout / 3,
+            false => !self.has_fresh_lease(),
+        };
+        if is_needed && self.lease.next_request_at <= self.now {
+            self.lease.next_request_at = self.now + self.config.heartbeat / 2;
+            let request = LeaseRequest { round: self.highest.round(), stamp: self.stamp() };
+            self.send_to_others(&Message::LeaseRequest(request), out);
+            self.count_own_promise(out);
+        }
+    }
+
+    pub(crate) fn on_ack(&mut self, from: NodeId, ack: Ack, out: &mut Outbox<Self>) {
+        let Some(sent_at) = self.sent_at(ack.request.stamp) else { return };
+        self.record_ack(from, ack.incarnation);
+        self.newest_round = self.newest_round.max(ack.round);
+        if ack.request.round == self.highest.round() {
+            let promised = shorten_for_drift(Duration::from_micros(ack.promised_us));
+            self.count_promise(from, sent_at + promised, out);
+        }
+        self.serve(out);
+    }
+
+    pub(crate) fn count_own_promise(&mut self, out: &mut Outbox<Self>) {
+        let promised = shorten_for_drift(self.promise_left(self.highest.round()));
+        self.count_promise(self.me(), self.now + promised, out);
+    }
+
+    fn count_promise(&mut self, node: NodeId, until: Duration, out: &mut Outbox<Self>) {
+        let known = self.lease.promises.entry(node).or_default();
+        *known = until.max(*known);
+        let mut ends: Vec<_> = self.lease.promises.values().copied().collect();
+        ends.sort_unstable();
+        let end = ends.into_iter().nth_back(self.config.quorum - 1).unwrap_or_default();
+        if end <= self.lease.end.max(self.now) {
+            return;
+        }
+        self.lease.end = end;
+        out.arm(Timer::NoMajority, self.lease_left() + 3 * self.config.heartbeat);
+        if std::mem::replace(&mut self.readiness, Readiness::Ready) != Readiness::Ready {
+            out.notify(Notification::Ready(true));
+        }
+    }
+
+    pub(crate) fn on_no_majority(&mut self, out: &mut Outbox<Self>) {
+        self.readiness = Readiness::NoMajority;
+        out.notify(Notification::Ready(false));
+        self.reject_waiters(Error::NoMajority, |_| true, out);
+    }
+}

@@ -1,0 +1,139 @@
+//! How a node with an empty disk becomes a voter.
+//!
+//! Such a node may have voted for a round and forgotten it. If it voted again, two majorities could
+//! share no node that remembers, and fencing tokens would go backwards. So it first learns the
+//! round from so many voters that every majority contains one of them (Liskov and Cowling,
+//! *Viewstamped Replication revisited*, 2012, section 4.3). It asks them a token timeout after its
+//! start, when the elections in which it may have voted are over.
+//!
+//! A ring is new if the disks of a majority are empty at the same time. Those nodes are its initial
+//! voters. They wait a token timeout for the others, unless a client says `start`, because a node
+//! that comes later has to recover.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::{NodeId, Outbox};
+
+use crate::lease::Promise;
+use crate::{
+    Admit, Event, Incarnation, Message, Notification, Probe, ProbeResponse, Timer, TokenRing,
+    majority, shorten_for_drift,
+};
+
+/// What a node with an empty disk knows about the others.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    started_at: Duration,
+    /// Whether a client wants a new ring to start without its missing nodes.
+    pub(crate) is_start_requested: bool,
+    /// The rounds of the voters that have responded after the token timeout.
+    rounds: BTreeMap<NodeId, u64>,
+    empty_disks: BTreeMap<NodeId, EmptyDisk>,
+    /// The other initial voters, if this node has found that the ring is new.
+    initial_voters: BTreeMap<NodeId, Incarnation>,
+}
+
+/// A node whose disk was certainly empty from `since` to `until`, on this node's clock.
+#[derive(Debug)]
+struct EmptyDisk {
+    incarnation: Incarnation,
+    since: Duration,
+    until: Duration,
+}
+
+impl TokenRing {
+    pub(crate) fn start_recovery(&mut self, out: &mut Outbox<Self>) {
+        self.recovery.started_at = self.now;
+        self.probe(out);
+    }
+
+    pub(crate) fn probe(&mut self, out: &mut Outbox<Self>) {
+        if self.round.is_none() {
+            self.send_to_others(&Message::Probe(Probe { stamp: self.stamp() }), out);
+            out.arm(Timer::Probe, self.config.heartbeat / 2);
+            self.start_new_ring(self.now, out);
+        }
+    }
+
+    pub(crate) fn on_probe(&self, from: NodeId, Probe { stamp }: Probe, out: &mut Outbox<Self>) {
+        let incarnation = stamp.incarnation;
+        if self.recovery.initial_voters.get(&from) == Some(&incarnation) {
+            return self.admit(from, incarnation, out);
+        }
+        let uptime_us = (self.now - self.recovery.started_at).as_micros() as u64;
+        let response =
+            ProbeResponse { stamp, incarnation: self.incarnation, round: self.round, uptime_us };
+        out.send(from, Message::ProbeResponse(response));
+    }
+
+    pub(crate) fn on_probe_response(
+        &mut self,
+        from: NodeId,
+        response: ProbeResponse,
+        out: &mut Outbox<Self>,
+    ) {
+        let ProbeResponse { stamp, incarnation, round, uptime_us } = response;
+        let Some(sent_at) = self.sent_at(stamp).filter(|_| self.round.is_none()) else { return };
+        let Some(round) = round else {
+            let uptime = shorten_for_drift(Duration::from_micros(uptime_us));
+            let since = self.now.saturating_sub(uptime);
+            self.recovery
+                .empty_disks
+                .insert(from, EmptyDisk { incarnation, since, until: sent_at });
+            return self.start_new_ring(sent_at, out);
+        };
+        self.newest_round = self.newest_round.max(round);
+        if self.has_waited(sent_at) {
+            self.recovery.rounds.insert(from, round);
+        }
+        let ring = &self.config.ring;
+        if ring.len() - majority(ring) < self.recovery.rounds.len() {
+            self.become_voter(out);
+        }
+    }
+
+    fn has_waited(&self, at: Duration) -> bool {
+        self.recovery.started_at + self.config.token_timeout <= at
+    }
+
+    /// Starts a new ring if enough disks were empty at this time.
+    fn start_new_ring(&mut self, at: Duration, out: &mut Outbox<Self>) {
+        let empty = self.recovery.empty_disks.iter();
+        let empty = empty.filter(|(_, disk)| (disk.since..=disk.until).contains(&at));
+        let others: BTreeMap<_, _> = empty.map(|(id, disk)| (*id, disk.incarnation)).collect();
+        let needed = match self.recovery.is_start_requested || self.has_waited(at) {
+            true => majority(&self.config.ring),
+            false => self.config.ring.len(),
+        };
+        if needed <= others.len() + 1 {
+            self.become_initial_voter(out);
+            others.iter().for_each(|(id, incarnation)| self.admit(*id, *incarnation, out));
+            self.recovery.initial_voters = others;
+        }
+    }
+
+    fn admit(&self, node: NodeId, receiver: Incarnation, out: &mut Outbox<Self>) {
+        out.send(node, Message::Admit(Admit { receiver, round: self.round.unwrap_or(0) }));
+    }
+
+    pub(crate) fn on_admit(&mut self, Admit { receiver, round }: Admit, out: &mut Outbox<Self>) {
+        if receiver == self.incarnation && self.round.is_none() {
+            self.newest_round = self.newest_round.max(round);
+            self.become_initial_voter(out);
+        }
+    }
+
+    fn become_initial_voter(&mut self, out: &mut Outbox<Self>) {
+        // A node of a new ring has forgotten no promise.
+        self.promise = Promise::default();
+        self.become_voter(out);
+    }
+
+    fn become_voter(&mut self, out: &mut Outbox<Self>) {
+        self.enter_round(self.newest_round, out);
+        out.disarm(Timer::Probe);
+        out.notify(Notification::Event(Event::BecameVoter(self.newest_round)));
+        self.arm_token_timeout(Duration::ZERO, out);
+    }
+}

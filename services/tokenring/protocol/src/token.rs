@@ -1,0 +1,291 @@
+//! How the token moves.
+//!
+//! While no client waits, the token moves one hop per heartbeat (Le Lann, 1977). A node with
+//! waiting clients requests it, and the holder sends it directly (Suzuki and Kasami, *A distributed
+//! mutual exclusion algorithm*, 1985, section 2). Its counter grows with each hop, so a node
+//! recognises a duplicate. A restarted node has forgotten the counter, so a token is addressed to
+//! one incarnation of its receiver.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::{NodeId, Outbox};
+
+use crate::clients::HeldLock;
+use crate::{
+    Announce, Event, FencingToken, Incarnation, LeaseRequest, Message, Notification, RevokeReason,
+    Timer, Token, TokenRequest, TokenRing,
+};
+
+/// The state of the token while this node holds it.
+#[derive(Debug)]
+pub(crate) struct TokenState {
+    pub(crate) received_at: Duration,
+    /// The time of the last announcement, by any holder.
+    announced_at: Duration,
+    /// Whether this node has made that announcement, so that it knows which nodes respond.
+    has_announced: bool,
+    requesters: BTreeMap<NodeId, Incarnation>,
+    /// The number of local clients to serve before the token goes to another requester.
+    pub(crate) grants_left: usize,
+    pub(crate) lock: Option<HeldLock>,
+}
+
+impl TokenState {
+    pub(crate) fn new(now: Duration, grants_left: usize) -> Self {
+        let (received_at, announced_at, requesters) = (now, now, BTreeMap::new());
+        Self {
+            received_at,
+            announced_at,
+            has_announced: false,
+            requesters,
+            grants_left,
+            lock: None,
+        }
+    }
+}
+
+impl TokenRing {
+    /// Records a higher fencing token and its holder. A lease is valid for one round only.
+    pub(crate) fn advance(&mut self, fencing_token: FencingToken, holder: NodeId) {
+        if self.highest.round() != fencing_token.round() {
+            self.lease.clear();
+        }
+        self.newest_round = self.newest_round.max(fencing_token.round());
+        (self.highest, self.holder, self.passed) = (fencing_token, Some(holder), None);
+    }
+
+    /// Accepts the token, unless it is a duplicate or superseded.
+    pub(crate) fn on_token(&mut self, token: Token, out: &mut Outbox<Self>) {
+        let Token { fencing_token, receiver, requesters, since_announce_us } = token;
+        if receiver != self.incarnation || fencing_token <= self.highest {
+            return;
+        }
+        self.drop_token(out);
+        self.advance(fencing_token, self.me());
+        let since_announce = Duration::from_micros(since_announce_us);
+        let announced_at = self.now.saturating_sub(since_announce);
+        let state = TokenState::new(self.now, self.waiters.len());
+        self.token = Some(TokenState { announced_at, requesters, ..state });
+        if since_announce < self.config.heartbeat && self.has_fresh_lease() {
+            out.arm(Timer::Heartbeat, self.config.heartbeat - since_announce);
+        } else {
+            out.notify(Notification::Event(Event::Received(fencing_token)));
+            self.announce(out);
+        }
+        self.serve(out);
+    }
+
+    /// Removes the token, and ends an election that depends on having it or not.
+    fn drop_token(&mut self, out: &mut Outbox<Self>) -> Option<TokenState> {
+        self.revoke(RevokeReason::Superseded, out);
+        self.election = None;
+        self.token.take()
+    }
+
+    /// Announces to all nodes that this one holds the token, which extends the lease of the round.
+    pub(crate) fn announce(&mut self, out: &mut Outbox<Self>) {
+        let Some(state) = &mut self.token else { return };
+        (state.announced_at, state.has_announced) = (self.now, true);
+        let announce = Announce { fencing_token: self.highest, stamp: self.stamp() };
+        self.send_to_others(&Message::Announce(announce), out);
+        out.arm(Timer::Heartbeat, self.config.heartbeat);
+        self.promise(self.highest.round(), out);
+        self.count_own_promise(out);
+    }
+
+    pub(crate) fn on_announce(&mut self, from: NodeId, announce: Announce, out: &mut Outbox<Self>) {
+        let Announce { fencing_token, stamp } = announce;
+        let is_current = self.highest <= fencing_token;
+        if is_current {
+            if self.token.is_some() {
+                self.drop_token(out);
+                self.finish_leaving(out);
+            }
+            self.advance(fencing_token, from);
+        }
+        let round = fencing_token.round();
+        self.promise(round, out);
+        self.acknowledge(from, LeaseRequest { round, stamp }, out);
+        if is_current {
+            self.request_token(out);
+        }
+    }
+
+    /// Requests the token if clients are waiting. The lease is requested at the same time, so that
+    /// it costs no round trip of its own.
+    pub(crate) fn request_token(&mut self, out: &mut Outbox<Self>) {
+        let Some(holder) = self.holder.filter(|id| *id != self.me()) else { return };
+        self.refresh_lease(out);
+        if !self.waiters.is_empty() {
+            let request = TokenRequest {
+                node: self.me(),
+                incarnation: self.incarnation,
+                round: self.highest.round(),
+                hops: self.config.ring.len().min(u8::MAX.into()) as u8,
+                is_try: self.waiters.iter().any(|waiter| waiter.lock.is_try),
+            };
+            out.send(holder, Message::TokenRequest(request));
+        }
+    }
+
+    /// Records a request for the token, or forwards it to the holder.
+    pub(crate) fn on_token_request(&mut self, request: TokenRequest, out: &mut Outbox<Self>) {
+        let TokenRequest { node, incarnation, round, hops, is_try } = request;
+        // A node that does not know the round may not receive messages, and would lose the token.
+        if node == self.me() || round != self.highest.round() {
+            return;
+        }
+        match (&mut self.token, self.holder) {
+            (Some(state), _) => {
+                state.requesters.insert(node, incarnation);
+                if is_try && state.lock.is_some() {
+                    out.send(node, Message::Taken);
+                }
+                self.clear_suspicion(node, out);
+                self.serve(out);
+            }
+            (None, Some(holder)) if ![node, self.config.me].contains(&holder) && 0 < hops => {
+                out.send(holder, Message::TokenRequest(TokenRequest { hops: hops - 1, ..request }));
+            }
+            // The token is in transit, or the requester retries after the next announcement.
+            (None, _) => (),
+        }
+    }
+
+    /// Grants the lock to the next client, or passes the token to the next requester.
+    pub(crate) fn serve(&mut self, out: &mut Outbox<Self>) {
+        if self.is_leaving {
+            return self.hand_over(out);
+        }
+        if self.needs_new_round() {
+            return self.move_to_new_round(out);
+        }
+        let Some(state) = self.token.as_ref().filter(|_| self.can_use_token()) else { return };
+        let is_done = state.grants_left == 0 || self.waiters.is_empty();
+        match self.next_requester() {
+            Some((next, incarnation)) if is_done => self.pass(next, incarnation, out),
+            Some(_) | None => self.grant_next(out),
+        }
+    }
+
+    /// Whether the token is here, free and valid. A token without a lease does not even move,
+    /// because a minority could otherwise keep it alive for ever.
+    fn can_use_token(&self) -> bool {
+        self.token.as_ref().is_some_and(|state| state.lock.is_none())
+            && self.config.token_timeout / 3 <= self.lease_left()
+            && !self.needs_new_round()
+    }
+
+    fn next_requester(&self) -> Option<(NodeId, Incarnation)> {
+        let requesters = &self.token.as_ref()?.requesters;
+        let mut candidates = self.successors(self.me()).filter(|id| !self.suspected.contains(id));
+        candidates.find_map(|id| Some((id, *requesters.get(&id)?)))
+    }
+
+    fn next_neighbour(&self) -> Option<(NodeId, Incarnation)> {
+        let mut candidates = self.successors(self.me()).filter(|id| !self.suspected.contains(id));
+        candidates.find_map(|id| Some((id, self.acknowledged.get(&id)?.0)))
+    }
+
+    fn pass(&mut self, to: NodeId, receiver: Incarnation, out: &mut Outbox<Self>) {
+        let Some(state) = self.drop_token(out) else { return };
+        let Some(fencing_token) = self.highest.next() else { return };
+        let mut requesters = state.requesters;
+        requesters.retain(|id, _| *id != to && !self.suspected.contains(id));
+        if !self.waiters.is_empty() {
+            requesters.insert(self.me(), self.incarnation);
+        }
+        let since_announce_us = (self.now - state.announced_at).as_micros() as u64;
+        let token = Token { fencing_token, receiver, requesters, since_announce_us };
+        self.advance(fencing_token, to);
+        self.passed = Some((to, token));
+        self.send_passed_token(out);
+    }
+
+    /// Sends the token, and again with each heartbeat, because a lost one is slow to regenerate.
+    fn send_passed_token(&self, out: &mut Outbox<Self>) {
+        if let Some((to, token)) = &self.passed {
+            out.send(*to, Message::Token(token.clone()));
+            out.arm(Timer::Heartbeat, self.config.heartbeat);
+        }
+    }
+
+    /// Passes an idle token to the next node that responds, or announces a busy one.
+    pub(crate) fn on_heartbeat(&mut self, out: &mut Outbox<Self>) {
+        let Some(state) = &self.token else {
+            self.passed = self.passed.take().filter(|_| !self.lease_left().is_zero());
+            return self.send_passed_token(out);
+        };
+        let TokenState { received_at, announced_at, has_announced, .. } = *state;
+        if self.lease_left().is_zero() && received_at + self.config.token_timeout <= self.now {
+            return self.give_up_token(out);
+        }
+        if has_announced {
+            self.suspect_silent_nodes(announced_at, out);
+        }
+        let is_idle = has_announced && self.can_use_token() && self.waiters.is_empty();
+        match self.next_neighbour() {
+            Some((next, incarnation)) if is_idle => self.pass(next, incarnation, out),
+            Some(_) | None => {
+                self.announce(out);
+                self.serve(out);
+            }
+        }
+    }
+
+    /// Destroys a token that no majority confirms. Its announcements may still arrive somewhere and
+    /// prevent a new token (*check quorum* in Ongaro's dissertation, section 6.2).
+    fn give_up_token(&mut self, out: &mut Outbox<Self>) {
+        self.drop_token(out);
+        self.finish_leaving(out);
+        self.holder = None;
+        out.notify(Notification::Event(Event::Expired(self.highest)));
+        self.arm_token_timeout(self.promise.until.saturating_sub(self.now), out);
+    }
+
+    /// Passes the token on once it is free, because this node is stopping.
+    fn hand_over(&mut self, out: &mut Outbox<Self>) {
+        if self.token.as_ref().is_some_and(|state| state.lock.is_some()) {
+            return;
+        }
+        if let Some((next, incarnation)) = self.next_requester().or_else(|| self.next_neighbour()) {
+            self.pass(next, incarnation, out);
+        }
+        self.finish_leaving(out);
+    }
+
+    fn finish_leaving(&mut self, out: &mut Outbox<Self>) {
+        if let Some(request_id) = self.leave_request.take() {
+            self.send_to_others(&Message::Leave, out);
+            self.respond_with_highest(request_id, out);
+        }
+    }
+
+    /// Records that a node responds. A request of its previous incarnation is void.
+    pub(crate) fn record_ack(&mut self, node: NodeId, incarnation: Incarnation) {
+        self.acknowledged.insert(node, (incarnation, self.now));
+        if let Some(state) = &mut self.token {
+            state.requesters.retain(|id, requester| *id != node || *requester == incarnation);
+        }
+    }
+
+    fn suspect_silent_nodes(&mut self, since: Duration, out: &mut Outbox<Self>) {
+        let is_silent = |id: &NodeId| self.acknowledged.get(id).is_none_or(|(_, at)| *at < since);
+        for node in self.successors(self.me()).filter(is_silent).collect::<Vec<_>>() {
+            self.suspect(node, out);
+        }
+    }
+
+    pub(crate) fn suspect(&mut self, node: NodeId, out: &mut Outbox<Self>) {
+        if self.config.ring.contains_key(&node) && self.suspected.insert(node) {
+            out.notify(Notification::Event(Event::Suspected(node)));
+        }
+    }
+
+    pub(crate) fn clear_suspicion(&mut self, node: NodeId, out: &mut Outbox<Self>) {
+        if self.suspected.remove(&node) {
+            out.notify(Notification::Event(Event::Recovered(node)));
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Single rules, in a ring of five nodes with the default settings.
+
+use std::time::Duration;
+
+use protocol::{NodeId, Protocol as _, RequestId};
+use simulator::Simulator;
+use tokenring_protocol::{Config, Error, Grant, Lock, Notification, Request, TokenRing, View};
+
+use crate::ms;
+use crate::simulation::ring;
+
+struct Ring(Simulator<TokenRing>);
+
+impl Ring {
+    /// Starts the first nodes. `disks` has the round that each of them finds at its first start.
+    fn start(disks: &'static [Option<u64>]) -> Self {
+        let make = |me: NodeId, records: Vec<u64>, seed| {
+            let first = disks.get(me.0 as usize - 1).copied().flatten();
+            let records: Vec<_> = first.into_iter().chain(records).collect();
+            TokenRing::new(Config::new(me, ring(5), ms(500), ms(4_500)), &records, seed)
+        };
+        let mut ring = Self(Simulator::new(1, (1..=disks.len() as u64).map(NodeId), make));
+        ring.run(ms(6_000));
+        ring
+    }
+
+    fn new() -> Self {
+        Self::start(&[None; 5])
+    }
+
+    fn run(&mut self, time: Duration) {
+        self.0.run_until(self.0.now() + time, |_, _| ());
+    }
+
+    fn call(&mut self, node: u64, request: Request) -> Result<Grant, Error> {
+        self.0.request(NodeId(node), request);
+        let end = self.0.now() + ms(20_000);
+        loop {
+            for notification in self.0.step_until(end).expect("a response").notifications {
+                if let Notification::Response(_, outcome) = notification {
+                    return outcome;
+                }
+            }
+        }
+    }
+
+    fn lock(&mut self, node: u64) -> Result<Grant, Error> {
+        let lock = Lock { label: String::new(), lease: Duration::from_secs(3_600), is_try: false };
+        self.call(node, Request::Lock(RequestId(1), lock))
+    }
+
+    /// Renews a lock for ten seconds, and asserts that it is never about to end.
+    fn keep(&mut self, node: u64, grant: Grant) {
+        for _ in 0..20 {
+            self.run(ms(500));
+            let renewed = self.call(node, Request::Renew(RequestId(2), grant.fencing_token));
+            assert!(renewed.is_ok_and(|grant| ms(3_000) < grant.left), "{renewed:?}");
+        }
+    }
+
+    fn view(&self, node: u64) -> View {
+        self.0.node(NodeId(node)).expect("it runs").view()
+    }
+}
+
+#[test]
+fn next_client_gets_the_lock_within_five_seconds_of_a_crash_or_a_pause() {
+    for fault in [Simulator::crash, Simulator::pause] {
+        let mut ring = Ring::new();
+        let first = ring.lock(1).unwrap();
+        ring.keep(1, first);
+        let began = ring.0.now();
+        [1, 2].into_iter().for_each(|node| fault(&mut ring.0, NodeId(node)));
+        assert!(first.fencing_token < ring.lock(5).unwrap().fencing_token);
+        assert!(ring.0.now() - began < ms(5_000), "{:?}", ring.0.now() - began);
+    }
+}
+
+#[test]
+fn lock_takes_one_round_trip_and_no_sync() {
+    let mut ring = Ring::new();
+    let grant = ring.lock(1).unwrap();
+    // Meanwhile the other nodes let their leases run down.
+    ring.keep(1, grant);
+    ring.call(1, Request::Unlock(RequestId(3), grant.fencing_token)).unwrap();
+    let (began, records) = (ring.0.now(), ring.0.records(NodeId(4)).len());
+    ring.lock(4).unwrap();
+    assert_eq!((ring.0.now() - began, ring.0.records(NodeId(4)).len()), (ms(2), records));
+}
+
+#[test]
+fn minority_that_comes_and_goes_is_not_ready_and_does_not_disturb_the_holder() {
+    let faults: [fn(&mut Simulator<TokenRing>); 3] = [
+        |simulator| simulator.partition([NodeId(1), NodeId(2)]),
+        |simulator| (2..=5).for_each(|to| simulator.partition_one_way(NodeId(1), NodeId(to))),
+        |simulator| (2..=5).for_each(|from| simulator.partition_one_way(NodeId(from), NodeId(1))),
+    ];
+    let mut ring = Ring::new();
+    let grant = ring.lock(4).unwrap();
+    for fault in faults {
+        fault(&mut ring.0);
+        ring.keep(4, grant);
+        assert!(!ring.view(1).is_ready && ring.view(3).is_ready);
+        assert_eq!(ring.lock(1), Err(Error::NoMajority));
+        ring.0.crash(NodeId(2));
+        ring.0.heal();
+        ring.keep(4, grant);
+        assert!(ring.view(1).is_ready && ring.view(2).is_ready);
+        assert_eq!(ring.view(1).fencing_token, grant.fencing_token, "no new round");
+    }
+}
+
+#[test]
+fn holder_that_only_sends_gives_the_token_up() {
+    let mut ring = Ring::new();
+    ring.lock(1).unwrap();
+    (2..=5).for_each(|from| ring.0.partition_one_way(NodeId(from), NodeId(1)));
+    ring.lock(3).unwrap();
+}
+
+#[test]
+fn node_of_a_higher_round_joins_while_the_holder_keeps_its_lock() {
+    let make = |me, records: Vec<u64>, seed| {
+        let records = if me == NodeId(5) { vec![9] } else { records };
+        TokenRing::new(Config::new(me, ring(5), ms(500), ms(4_500)), &records, seed)
+    };
+    let mut ring = Ring(Simulator::new(1, (1..=4).map(NodeId), make));
+    let grant = ring.lock(1).unwrap();
+    ring.0.start(NodeId(5));
+    ring.keep(1, grant);
+    assert!(grant.fencing_token.round() < 9 && 9 < ring.view(1).fencing_token.round());
+}
+
+#[test]
+fn new_ring_starts_with_a_majority_only() {
+    assert_eq!(Ring::start(&[None; 2]).lock(1), Err(Error::NoMajority));
+    Ring::start(&[None; 3]).lock(1).unwrap();
+}
+
+/// Nodes 1, 4 and 5 were the majority of round 7, and node 1 has lost its disk since.
+#[test]
+fn node_with_an_empty_disk_does_not_complete_a_majority() {
+    let mut ring = Ring::start(&[None, Some(2), Some(2)]);
+    assert_eq!(ring.lock(1), Err(Error::NoMajority));
+    assert!(!ring.view(1).is_voter);
+    ring = Ring::start(&[None, Some(2), Some(2), Some(7)]);
+    assert!(7 < ring.lock(1).unwrap().fencing_token.round());
+}

@@ -1,0 +1,320 @@
+//! The checkers of the lock's history.
+//!
+//! A client holds the lock from the response to its `lock` until `valid_ms` after the request. That
+//! time is in the `unlock`, whether or not it succeeds, and otherwise in the response. A client
+//! that asks for the lock again no longer believes that it holds it.
+
+use std::collections::BTreeMap;
+
+use fault_test::{CheckResult, Fault, FaultKind, History, Operation, Violation};
+use serde_json::Value;
+
+/// The longest time that the nemesis needs to inject or heal a partition.
+const NEMESIS_MARGIN_US: u64 = 1_500_000;
+/// How much longer than the token timeout the lock may be unused, because the machine may be busy.
+const PROGRESS_MARGIN_US: u64 = 5_000_000;
+/// A shorter time is never an outage, because a short token timeout makes no machine faster.
+const MIN_OUTAGE_US: u64 = 9_500_000;
+/// The longest time for which a client may ask in vain.
+const STARVATION_US: u64 = 60_000_000;
+
+/// A lock that was granted.
+struct Lock<'a> {
+    fencing_token: u64,
+    request: &'a Operation,
+    /// The indexes of its operations in the history.
+    operations: Vec<usize>,
+    /// The client believes that it holds the lock from `from_us` until `until_us`. The interval is
+    /// empty if the lease ended before the response arrived.
+    from_us: u64,
+    until_us: u64,
+}
+
+impl Lock<'_> {
+    fn was_held(&self) -> bool {
+        self.from_us < self.until_us
+    }
+
+    fn token_timeout_us(&self) -> Option<u64> {
+        Some(self.request.input["token_timeout_ms"].as_u64()? * 1_000)
+    }
+
+    fn violation(&self, other: &Self, reason: String) -> Violation {
+        Violation { reason, operations: [&self.operations[..], &other.operations].concat() }
+    }
+}
+
+/// Runs all checkers.
+pub(super) fn check(history: &History) -> Vec<CheckResult> {
+    let locks = locks(history);
+    let result = |id, title, violation| CheckResult::new(id, title, locks.len(), violation);
+    vec![
+        result(
+            "tokenring/mutual-exclusion",
+            "Two clients never hold the lock at the same time",
+            find_overlap(&locks),
+        ),
+        result(
+            "tokenring/fencing-order",
+            "Fencing tokens grow in real time",
+            find_wrong_order(&locks),
+        ),
+        result(
+            "tokenring/minority",
+            "A minority grants no lock",
+            find_minority_lock(&locks, &history.faults),
+        ),
+        result(
+            "tokenring/progress",
+            "A majority grants the lock while the other nodes are down or cut off",
+            find_outage(&locks, &history.faults),
+        ),
+        result(
+            "tokenring/no-starvation",
+            "Every client that keeps asking gets the lock",
+            find_starvation(history),
+        ),
+    ]
+}
+
+/// Returns the locks in the order in which their clients received them.
+fn locks(history: &History) -> Vec<Lock<'_>> {
+    let (mut locks, mut latest) = (Vec::<Lock<'_>>::new(), BTreeMap::new());
+    let valid_us = |value: &Value| (value["valid_ms"].as_f64().unwrap_or(0.0) * 1e3) as u64;
+    for (index, operation) in history.operations.iter().enumerate() {
+        if let Some(lock) = latest.remove(&operation.client) {
+            let lock: &mut Lock<'_> = &mut locks[lock];
+            if operation.name == "unlock" {
+                lock.until_us = lock.request.began_us + valid_us(&operation.input);
+                lock.operations.push(index);
+            }
+            lock.until_us = lock.until_us.min(operation.began_us);
+        }
+        if let Some(response) = operation.response().filter(|_| operation.name == "lock") {
+            latest.insert(operation.client, locks.len());
+            locks.push(Lock {
+                fencing_token: response["fencing_token"].as_u64().unwrap_or(0),
+                request: operation,
+                operations: vec![index],
+                from_us: operation.ended_us,
+                until_us: operation.began_us + valid_us(response),
+            });
+        }
+    }
+    locks.sort_by_key(|lock| lock.from_us);
+    locks
+}
+
+fn seconds(time_us: u64) -> String {
+    format!("{:.3} s", time_us as f64 / 1e6)
+}
+
+fn find_overlap(locks: &[Lock<'_>]) -> Option<Violation> {
+    let (mut last_to_end, mut overlaps) = (None::<&Lock<'_>>, Vec::new());
+    for lock in locks.iter().filter(|lock| lock.was_held()) {
+        overlaps.extend(last_to_end.filter(|it| lock.from_us < it.until_us).map(|it| (it, lock)));
+        last_to_end = last_to_end.filter(|it| lock.until_us < it.until_us).or(Some(lock));
+    }
+    let (first, second) = overlaps.first()?;
+    let reason = format!(
+        "client {} got lock {} at {}, but client {} held lock {} until {} ({} of {} locks overlap)",
+        second.request.client,
+        second.fencing_token,
+        seconds(second.from_us),
+        first.request.client,
+        first.fencing_token,
+        seconds(first.until_us),
+        overlaps.len(),
+        locks.len()
+    );
+    Some(first.violation(second, reason))
+}
+
+/// A lock follows all locks that were received before it. If it had expired on arrival, it follows
+/// only those that were received before its request.
+fn find_wrong_order(locks: &[Lock<'_>]) -> Option<Violation> {
+    // The lock with the highest fencing token up to each position.
+    let (mut highest, mut wrong) = (Vec::<&Lock<'_>>::new(), Vec::new());
+    let mut used = BTreeMap::new();
+    for lock in locks {
+        let earlier = match lock.was_held() {
+            true => highest.len(),
+            false => locks.partition_point(|other| other.from_us < lock.request.began_us),
+        };
+        let before = highest[..earlier].last().copied();
+        let before = before.filter(|other| lock.fencing_token <= other.fencing_token);
+        let same = used.insert(lock.fencing_token, lock);
+        wrong.extend(before.or(same).map(|other| (other, lock)));
+        let higher = highest.last().filter(|other| lock.fencing_token < other.fencing_token);
+        highest.push(higher.copied().unwrap_or(lock));
+    }
+    let (first, second) = wrong.first()?;
+    let reason = format!(
+        "lock {} follows lock {} ({} of {} fencing tokens do not grow)",
+        second.fencing_token,
+        first.fencing_token,
+        wrong.len(),
+        locks.len()
+    );
+    Some(first.violation(second, reason))
+}
+
+/// Whether another fault was active at the same time.
+fn overlaps_another(fault: &Fault, faults: &[Fault]) -> bool {
+    let overlaps = |it: &&Fault| it.began_us <= fault.ended_us && fault.began_us <= it.ended_us;
+    faults.iter().filter(overlaps).count() > 1
+}
+
+fn find_minority_lock(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation> {
+    // A process that is restarted during a partition is no longer cut off.
+    let is_partition = |fault: &&Fault| {
+        fault.kind == FaultKind::Partition
+            && fault.problem.is_none()
+            && !overlaps_another(fault, faults)
+    };
+    faults.iter().filter(is_partition).find_map(|fault| {
+        locks.iter().find_map(|lock| {
+            let node = lock.request.input["node"].as_str()?;
+            let from_us = fault.began_us + NEMESIS_MARGIN_US + lock.token_timeout_us()?;
+            let is_cut_off = fault.nodes.iter().any(|other| other == node)
+                && from_us < lock.request.began_us
+                && lock.from_us + NEMESIS_MARGIN_US < fault.ended_us;
+            is_cut_off.then(|| {
+                let (after, groups) = (seconds(lock.from_us - fault.began_us), &fault.description);
+                let reason = format!("{node} granted a lock {after} into the partition {groups}");
+                Violation { reason, operations: lock.operations.clone() }
+            })
+        })
+    })
+}
+
+/// Finds a long time in which no client held the lock, although a majority could communicate.
+fn find_outage(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation> {
+    let spares_majority = |fault: &Fault| {
+        let kinds = [FaultKind::Kill, FaultKind::Wipe, FaultKind::Freeze, FaultKind::Partition];
+        kinds.contains(&fault.kind) && !overlaps_another(fault, faults)
+    };
+    locks.iter().zip(locks.iter().skip(1)).find_map(|(lock, next)| {
+        let (from_us, until_us) = (lock.until_us.max(lock.from_us), next.from_us);
+        let unused_us = until_us.saturating_sub(from_us);
+        let is_during = |fault: &&Fault| fault.began_us < until_us && from_us < fault.recovered_us;
+        let is_outage = MIN_OUTAGE_US.max(lock.token_timeout_us()? + PROGRESS_MARGIN_US)
+            < unused_us
+            && faults.iter().filter(is_during).all(spares_majority);
+        is_outage.then(|| {
+            let (time, from) = (seconds(unused_us), seconds(from_us));
+            lock.violation(next, format!("no client got the lock for {time}, from {from} on"))
+        })
+    })
+}
+
+fn find_starvation(history: &History) -> Option<Violation> {
+    // The first request of each client since its last lock, and whether it ever had one.
+    let mut clients = BTreeMap::<u64, (Option<usize>, bool)>::new();
+    for (index, operation) in history.of("lock") {
+        let (waiting, has_locked) = clients.entry(operation.client).or_default();
+        let first = *waiting.get_or_insert(index);
+        let waited_us = operation.ended_us - history.operations[first].began_us;
+        if STARVATION_US < waited_us {
+            let (client, time) = (operation.client, seconds(waited_us));
+            let reason = format!("client {client} asked for the lock in vain for {time}");
+            return Some(Violation { reason, operations: vec![first, index] });
+        }
+        if operation.response().is_some() {
+            (*waiting, *has_locked) = (None, true);
+        }
+    }
+    let (client, (first, _)) = clients.into_iter().find(|(_, (_, has_locked))| !has_locked)?;
+    let reason = format!("client {client} never got the lock");
+    Some(Violation { reason, operations: first.into_iter().collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use fault_test::Outcome;
+    use serde_json::json;
+
+    use super::*;
+
+    /// A lock of node `n1` that is requested at `at_ms`, granted 1 ms later, and valid for 1 s.
+    fn lock(client: u64, at_ms: u64, fencing_token: u64) -> Operation {
+        Operation {
+            client,
+            name: "lock",
+            input: json!({ "node": "n1", "token_timeout_ms": 1_000 }),
+            began_us: at_ms * 1_000,
+            ended_us: (at_ms + 1) * 1_000,
+            outcome: Outcome::Succeeded(
+                json!({ "fencing_token": fencing_token, "valid_ms": 1_000 }),
+            ),
+        }
+    }
+
+    /// An unlock without a response, of a lock that was requested at time 0.
+    fn unlock(client: u64, at_ms: u64) -> Operation {
+        let (input, outcome) = (json!({ "valid_ms": at_ms }), Outcome::Unknown(String::new()));
+        Operation { name: "unlock", input, outcome, ..lock(client, at_ms, 0) }
+    }
+
+    fn timed_out(client: u64, at_ms: u64) -> Operation {
+        Operation { outcome: Outcome::Failed(String::new()), ..lock(client, at_ms, 0) }
+    }
+
+    /// A fault from 1 s to 20 s.
+    fn fault(kind: FaultKind, node: &str) -> Vec<Fault> {
+        let (nodes, description) = (vec![node.to_owned()], String::new());
+        let (began_us, ended_us, recovered_us) = (1_000_000, 20_000_000, 21_000_000);
+        vec![Fault { kind, nodes, description, began_us, ended_us, recovered_us, problem: None }]
+    }
+
+    fn failed(operations: &[Operation], faults: Vec<Fault>) -> Vec<&'static str> {
+        let results = check(&History { operations: operations.to_vec(), faults });
+        results.iter().filter(|it| it.violation.is_some()).map(|it| it.id).collect()
+    }
+
+    #[test]
+    fn locks_that_follow_an_unlock_or_a_lease_pass() {
+        let operations = [lock(0, 0, 1), unlock(0, 10), lock(1, 10, 2), lock(0, 1_010, 3)];
+        assert_eq!(failed(&operations, Vec::new()), [""; 0]);
+    }
+
+    #[test]
+    fn overlap_fails_with_and_without_an_unlock() {
+        let expected = ["tokenring/mutual-exclusion"];
+        assert_eq!(failed(&[lock(0, 0, 1), lock(1, 900, 2)], Vec::new()), expected);
+        let renewed = [lock(0, 0, 1), lock(1, 2_000, 2), unlock(0, 2_500)];
+        assert_eq!(failed(&renewed, Vec::new()), expected);
+    }
+
+    #[test]
+    fn fencing_token_that_does_not_grow_fails_unless_its_lock_arrived_expired() {
+        for second in [4, 5] {
+            let operations = [lock(0, 0, 5), lock(1, 2_000, second)];
+            assert_eq!(failed(&operations, Vec::new()), ["tokenring/fencing-order"]);
+        }
+        let late = Operation { ended_us: 4_000_000, ..lock(0, 0, 4) };
+        assert_eq!(failed(&[late, lock(1, 2_000, 5)], Vec::new()), [""; 0]);
+    }
+
+    #[test]
+    fn lock_fails_only_on_the_small_side_of_a_partition() {
+        let operations = [lock(0, 5_000, 1)];
+        assert_eq!(failed(&operations, fault(FaultKind::Partition, "n1")), ["tokenring/minority"]);
+        assert_eq!(failed(&operations, fault(FaultKind::Partition, "n2")), [""; 0]);
+    }
+
+    #[test]
+    fn outage_fails_only_if_a_majority_runs() {
+        let operations = [lock(0, 0, 1), lock(0, 20_000, 2)];
+        assert_eq!(failed(&operations, fault(FaultKind::Freeze, "n2")), ["tokenring/progress"]);
+        assert_eq!(failed(&operations, fault(FaultKind::MajorityLoss, "n2")), [""; 0]);
+    }
+
+    #[test]
+    fn client_that_asks_in_vain_fails() {
+        let expected = ["tokenring/no-starvation"];
+        assert_eq!(failed(&[lock(0, 0, 1), timed_out(1, 5)], Vec::new()), expected);
+        let operations = [lock(0, 0, 1), timed_out(0, 2_000), timed_out(0, 63_000)];
+        assert_eq!(failed(&operations, Vec::new()), expected);
+    }
+}
