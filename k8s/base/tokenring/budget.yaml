@@ -1,4 +1,4 @@
-# Draining a machine stops one node at a time, so that clients find another one.
+# Draining a machine stops one node at a time, so that a majority remains.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,6 +1,6 @@
 # Nodes with names and volumes that outlive their pods: tokenring-0, tokenring-1, …
 #
-# To add nodes, first add them at the end of TOKENRING_MACHINES.
+# Add one node at a time, at the end of TOKENRING_MACHINES: see k8s/README.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,8 +8,9 @@ metadata:
 spec:
   replicas: 3
   serviceName: tokenring-nodes
+  # No node is ready before a majority runs.
   podManagementPolicy: Parallel
-  # A node must know which fencing tokens it may have used.
+  # A majority must remember the round, or fencing tokens could go backwards.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -40,6 +41,7 @@ spec:
             grpc:
               port: 50091
           livenessProbe: *probe
+          # Ready while in contact with a majority. Restarting a node without one would not help.
           readinessProbe: *probe
           resources:
             requests:
