@@ -105,7 +105,7 @@ impl TokenRing {
         fencing_token: FencingToken,
         out: &mut Outbox<Self>,
     ) {
-        if !self.held_lock().is_some_and(|held| held.fencing_token == fencing_token) {
+        if self.held_lock().is_none_or(|held| held.fencing_token != fencing_token) {
             return out.notify(Notification::Response(request_id, Err(Error::NotHeld)));
         }
         self.take_lock(out);

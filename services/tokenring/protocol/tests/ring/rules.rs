@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::{NodeId, Protocol as _, RequestId};
-use simulator::Simulator;
+use simulator::{FaultProfile, Simulator};
 use tokenring_protocol::{Config, Error, Grant, Lock, Notification, Request, TokenRing, View};
 
 use crate::ms;
@@ -108,6 +108,17 @@ fn minority_that_comes_and_goes_is_not_ready_and_does_not_disturb_the_holder() {
         assert!(ring.view(1).is_ready && ring.view(2).is_ready);
         assert_eq!(ring.view(1).fencing_token, grant.fencing_token, "no new round");
     }
+}
+
+#[test]
+fn lease_counts_from_the_request_and_not_from_the_response() {
+    let mut ring = Ring::new();
+    let grant = ring.lock(1).unwrap();
+    let latency = ms(400)..=ms(400);
+    ring.0.set_fault_profile(FaultProfile { latency, ..FaultProfile::reliable() });
+    ring.run(ms(2_000));
+    let renewed = ring.call(1, Request::Renew(RequestId(2), grant.fencing_token)).unwrap();
+    assert!(renewed.left < ms(4_500 - 2 * 400), "{renewed:?}");
 }
 
 #[test]
