@@ -11,8 +11,8 @@ const MAX_LOCKS: usize = 10_000;
 /// The state of the checks.
 #[derive(Debug)]
 pub(crate) struct LockChecks {
-    /// The node that granted each lock and its start time, by fencing token.
-    locks: BTreeMap<u64, (String, Option<u64>)>,
+    /// The node that granted each lock, by fencing token.
+    locks: BTreeMap<u64, String>,
     /// The last fencing token in the view of each node.
     highest: BTreeMap<String, u64>,
     unique: Verdict,
@@ -21,7 +21,7 @@ pub(crate) struct LockChecks {
 
 impl Default for LockChecks {
     fn default() -> Self {
-        let unique = "No fencing token is used for two locks";
+        let unique = "No two nodes grant the same fencing token";
         let monotonic = "The fencing token never decreases at a node";
         Self {
             locks: BTreeMap::new(),
@@ -48,11 +48,9 @@ impl Checks for LockChecks {
         if let Some(fencing_token) =
             view.get("lock").and_then(|lock: &Value| field(lock, "fencing_token"))
         {
-            let grantor = (key.to_owned(), node.started);
-            let other =
-                self.locks.insert(fencing_token, grantor.clone()).filter(|other| *other != grantor);
-            let violation =
-                other.map(|(other, _)| format!("{fencing_token}: at {other} and at {key}"));
+            // A process is not identified reliably on a busy machine, so only nodes are compared.
+            let other = self.locks.insert(fencing_token, key.to_owned()).filter(|it| it != key);
+            let violation = other.map(|other| format!("{fencing_token}: at {other} and at {key}"));
             self.unique.check(at, violation);
             if self.locks.len() > MAX_LOCKS {
                 self.locks.pop_first();

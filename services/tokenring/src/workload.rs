@@ -17,6 +17,8 @@ const ROLE: &str = "tokenring-node";
 const SHORT_HOLD_TIME: Duration = Duration::from_millis(20);
 /// Longer than the ring allows, so that the node has to shorten it.
 const LEASE: Duration = Duration::from_secs(60);
+/// Long enough to get a turn on a busy machine, because a client that gives up loses its place.
+const WAIT: Duration = Duration::from_secs(3);
 const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 4_500;
 
 /// The fault test of the distributed lock.
@@ -70,7 +72,7 @@ pub static WORKLOAD: Workload = Workload {
         },
         timing: Timing::with_long_fault(Duration::from_secs(11)),
         quick_timing: Timing {
-            settings: &[("TOKENRING_HEARTBEAT_MS", "100"), ("TOKENRING_TOKEN_TIMEOUT_MS", "900")],
+            settings: &[("TOKENRING_HEARTBEAT_MS", "150"), ("TOKENRING_TOKEN_TIMEOUT_MS", "1500")],
             ..Timing::with_long_fault(Duration::from_millis(2_500))
         },
     },
@@ -103,8 +105,7 @@ async fn compete(mut client: Client) -> Result<(), Failure> {
     while client.next().await || !has_locked {
         let (ring, node) = &connections[current % connections.len()];
         let is_try = has_locked && client.random.random_bool(0.2);
-        let wait = client.deadline();
-        let options = LockOptions { lease: LEASE, wait, is_try, ..LockOptions::default() };
+        let options = LockOptions { lease: LEASE, wait: WAIT, is_try, ..LockOptions::default() };
         let input = json!({ "try": is_try, "node": node, "token_timeout_ms": timeout_ms });
         let began = Instant::now();
         let operation = client.begin("lock", input);
