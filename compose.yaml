@@ -122,6 +122,9 @@ x-chord-environment: &chord-environment
   CHORD_REGISTRY: chord-registry:${CHORD_REGISTRY_PORT:-50080}
   # Stays empty, because nodes get it from the registry.
   CHORD_BITS: ""
+  # Empty: the defaults of the role.
+  CHORD_STABILIZE_MS: ${CHORD_STABILIZE_MS:-}
+  CHORD_RPC_TIMEOUT_MS: ${CHORD_RPC_TIMEOUT_MS:-}
 
 # Each node starts when the previous one is a member, so that the registry assigns the ids in a
 # fixed order. The interval is short for a fast start, because Docker before 25 does not support
@@ -434,6 +437,7 @@ services:
     build: { <<: *build, args: { <<: *build-args, ROLE: chord-registry } }
     hostname: chord-registry
     ports: ["127.0.0.1:${CHORD_REGISTRY_PORT:-50080}:${CHORD_REGISTRY_PORT:-50080}"]
+    volumes: ["chord-registry:/data"]
     healthcheck:
       <<: *chord-health
       test: [CMD, /role, health, ensemble.chord.v1.RegistryService]
@@ -444,6 +448,7 @@ services:
       CHORD_BITS: ${CHORD_BITS:-5}
       # Time until a silent node is removed from the registry. Empty: the default of the role.
       CHORD_LEASE_MS: ${CHORD_LEASE_MS:-}
+      CHORD_DIRECTORY: /data
 
   chord-1:
     <<: *chord-node
@@ -914,6 +919,7 @@ volumes:
   raft-3:
   raft-4:
   raft-5:
+  chord-registry:
   pipeline-registry:
   tasks:
   secrets:

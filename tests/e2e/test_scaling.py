@@ -8,7 +8,7 @@ from support import ring, rpc
 from support.pods import Pods
 
 OVERLAY = pathlib.Path("k8s/overlays/chord")
-# The number of nodes that store a key. All but one of them may fail at once.
+# The number of copies of an acknowledged write. All but one of them may fail at once.
 REPLICATION_FACTOR = 3
 
 pytestmark = pytest.mark.kubernetes
@@ -32,7 +32,10 @@ def neighbours(ports: dict[str, int], schema: rpc.Schema) -> list[str]:
 def test_chord_pods_scale_and_crash_under_load_without_losing_keys(deploy):
     pods = deploy(OVERLAY)
     initial, replicas, final = 3, pods.workload["spec"]["replicas"], 2
-    ports = {pods.name(ordinal): start(pods, ordinal) for ordinal in range(initial)}
+    # The ring starts when all of its contacts run.
+    for ordinal in range(initial):
+        pods.start(ordinal, 10 + ordinal)
+    ports = {pods.name(ordinal): pods.wait_until_ready(ordinal) for ordinal in range(initial)}
     schema = rpc.schema(ports[pods.name(0)])
     with ring.Load(dict(ports), schema) as load:
         load.wait_for_writes()
@@ -42,7 +45,7 @@ def test_chord_pods_scale_and_crash_under_load_without_losing_keys(deploy):
             load.ports = dict(ports)
         ring.wait_until_stable(ports.values())
         load.wait_for_writes()
-        # Crash neighbours. The keys that they share have one more replica.
+        # Crash neighbours. Three nodes of each group remain.
         victims = neighbours(ports, schema)
         ordinals = [int(name.rpartition("-")[2]) for name in victims]
         load.ports = {name: port for name, port in ports.items() if name not in victims}

@@ -11,7 +11,8 @@ spec:
   replicas: 3
   serviceName: chord-nodes
   # The first node starts the ring, and the others join it. Nodes leave one at a time.
-  podManagementPolicy: OrderedReady
+  # A new ring starts only when all pods of CHORD_JOIN run.
+  podManagementPolicy: Parallel
   template:
     spec:
       # After SIGTERM a node hands over its keys for up to eight seconds, and then finishes open

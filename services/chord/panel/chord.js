@@ -75,7 +75,7 @@ export class Drawing {
   }
 
   nodes() {
-    const heads = ["Node", "Key range", "Keys", "Successors", "Predecessor"];
+    const heads = ["Node", "Key range", "Keys", "Term", "Successors", "Predecessor"];
     const head = heads.map((name) => element("th", { scope: "col" }, name));
     return element(
       "section",
@@ -346,6 +346,7 @@ function row(key, app) {
     button: element("button.link", { "data-row": key, onclick: () => app.choose(key, true) }),
     range: element("td.numbers"),
     keys: element("td.numbers"),
+    term: element("td.numbers"),
     next: element("td.numbers"),
     before: element("td.numbers"),
   };
@@ -366,6 +367,9 @@ function drawRow(entry, { member }) {
       : `(${short(String(member.after), 9)}, ${short(String(member.at), 9)}]`,
   );
   setText(entry.keys, count(clamp(number(view.keys), 0, Number.MAX_SAFE_INTEGER)));
+  const awaited = list(view.awaited).map((each) => short(record(each).id, 9));
+  const idle = awaited.length > 0 ? `waits for ${awaited.slice(0, 4).join(" ")}` : "–";
+  setText(entry.term, number(view.term) > 0 ? String(number(view.term)) : idle);
   setText(
     entry.next,
     list(view.successors)

@@ -1,7 +1,7 @@
 //! The guarantees of the ring, checked on the views of its nodes.
 //!
 //! A changing ring passes through states in which the guarantees do not hold, and the views are not
-//! from the same moment. So the ring is checked only when it is stable: for a minute no node has
+//! from the same moment. So the ring is checked only when it is stable: for a while no node has
 //! joined, left, restarted, become reachable or unreachable, or changed its neighbours; no fault is
 //! injected; every neighbour that a node names is observed; and no node suspects another one (a
 //! partitioned network has two correct rings). Each member must also have published a view since
@@ -16,13 +16,14 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use chord_protocol::Invariants;
-use command::checks::{Changes, Checks, Observation, Processes, Time, Verdict, clock};
+use command::checks::{Changes, Checks, Observation, Processes, Time, Verdict, clock, field};
+use serde_json::Value;
 
 use self::view::{Phase, View};
 
-/// Milliseconds without a change after which a ring counts as stable. With the default settings a
-/// ring stabilizes 120 times and counts its members six times in it.
-const STABLE_MS: u64 = 60_000;
+/// Rounds of stabilization without a change after which a ring counts as stable. It counts its
+/// members at least once in this time.
+const STABLE_ROUNDS: u64 = 30;
 
 /// The last observation of a process. All times are [`Time::steady`].
 #[derive(Debug, Default)]
@@ -48,14 +49,13 @@ pub(crate) struct ChordChecks {
 
 impl Default for ChordChecks {
     fn default() -> Self {
-        let stable = format!("After {} s without changes", STABLE_MS.div_ceil(1_000));
         Self {
             nodes: BTreeMap::new(),
             last_change: Time::default(),
             has_new_observations: false,
             one_ring: Verdict::new(
                 "chord/one-ring",
-                format!("{stable}, the successors form one ring in order, with every member"),
+                "In a stable ring, the successors form one ring in order, with every member",
             ),
             own_interval: Verdict::new(
                 "chord/own-interval",
@@ -63,11 +63,11 @@ impl Default for ChordChecks {
             ),
             one_owner: Verdict::new(
                 "chord/one-owner",
-                format!("{stable}, exactly one node is responsible for each id"),
+                "In a stable ring, exactly one node is responsible for each id",
             ),
             member_count: Verdict::new(
                 "chord/member-count",
-                format!("{stable}, every node knows the right number of members"),
+                "In a stable ring, every node knows the right number of members",
             ),
         }
     }
@@ -119,7 +119,9 @@ impl Checks for ChordChecks {
 
     fn tick(&mut self, time: Time, _: &Processes) {
         let Time { at, steady } = time;
-        let is_stable_since = |since: u64| since.saturating_add(STABLE_MS) <= steady;
+        let periods = self.nodes.values().filter_map(|node| Some(node.view.as_ref()?.stabilize_ms));
+        let stable_ms = periods.max().unwrap_or_default().saturating_mul(STABLE_ROUNDS);
+        let is_stable_since = |since: u64| since.saturating_add(stable_ms) <= steady;
         if !self.has_new_observations || !is_stable_since(self.last_change.steady) {
             return;
         }
@@ -157,6 +159,18 @@ impl Checks for ChordChecks {
             check(&mut self.member_count, invariants.member_counts(member_count), are_alive);
         }
     }
+}
+
+/// Whether every node serves its interval with a full group of processes that run now. Until then,
+/// further crashes can lose keys.
+pub(crate) fn is_recovered(views: &[Value]) -> bool {
+    let nodes = || views.iter().filter(|view| view.get("phase").is_some());
+    let runs = |voter: &&Value| nodes().any(|view| view["incarnation"] == voter["incarnation"]);
+    nodes().all(|view| {
+        let size = field(view, "group_size").unwrap_or(u64::MAX).min(nodes().count() as u64);
+        let group = view["group"].as_array().into_iter().flatten();
+        !view["ready"].is_null() && group.filter(runs).count() as u64 == size
+    })
 }
 
 /// Whether these are all members of one ring: no member names a neighbour that is missing, or

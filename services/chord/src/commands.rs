@@ -55,6 +55,7 @@ enum Action {
     Info(nodes::Info),
     Fingers(nodes::Fingers),
     Quit(nodes::Quit),
+    Forget(nodes::Forget),
     Check(check::Arguments),
     /// Show a registry's nodes, or the neighbours of a node, as the legacy client does
     #[command(name = "get_info", hide = true)]
@@ -76,7 +77,7 @@ impl Run for Chord {
             Action::Fingers(nodes::Fingers { node }) | Action::Quit(nodes::Quit { node }) => {
                 Usage { endpoints: usage.endpoints && !is_address(node), ..usage }
             }
-            Action::Info(_) | Action::Check(_) | Action::GetInfo => usage,
+            Action::Info(_) | Action::Forget(_) | Action::Check(_) | Action::GetInfo => usage,
         }
     }
 
@@ -92,6 +93,7 @@ impl Run for Chord {
             Action::Info(info) => info.run(&context).await,
             Action::Fingers(fingers) => fingers.run(&context).await,
             Action::Quit(quit) => quit.run(&context).await,
+            Action::Forget(forget) => forget.run(&context).await,
             Action::Check(arguments) => arguments.run(&context).await,
             Action::GetInfo => nodes::get_info(&context).await,
         }

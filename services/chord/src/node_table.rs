@@ -3,9 +3,11 @@
 //!
 //! A node that registers with an incarnation must renew its registration before its lease expires.
 //! Only one process is valid per address: a new incarnation at the same address replaces the old
-//! one, which can no longer renew. Nothing is persisted. After the registry restarts, nodes
-//! register again with the ids that they have. A new node that was assigned one of these ids
-//! meanwhile must give it up.
+//! one, which can no longer renew. An expired node is no longer listed. It may only be paused, so
+//! its id stays reserved for its address until it deregisters.
+//!
+//! A restarted registry restores the reservations. If it has lost them, nodes register again with
+//! the ids that they have, and a new node that was assigned one of these meanwhile must give it up.
 
 mod python_random;
 #[cfg(test)]
@@ -26,7 +28,8 @@ const NEVER_RENEWS: u64 = 0;
 
 struct Entry {
     address: Arc<str>,
-    incarnation: u64,
+    /// `None` until the node has contacted a restarted registry.
+    incarnation: Option<u64>,
     /// Orders nodes by their first registration.
     number: u64,
     /// `None` for a node that never renews.
@@ -46,11 +49,13 @@ pub(crate) enum RegistrationError {
 }
 
 pub(crate) struct NodeTable {
-    id_space: IdSpace,
-    lease: Duration,
+    pub(crate) id_space: IdSpace,
+    pub(crate) lease: Duration,
     random: PythonRandom,
     /// There is no index by address or time, because each renewal lists all nodes anyway.
     entries: BTreeMap<Id, Entry>,
+    /// The addresses of all assigned ids, also of expired ones.
+    reservations: BTreeMap<Id, Arc<str>>,
     /// Ids that were assigned during the first lease, while running nodes may still be unknown.
     assigned_early: BTreeSet<Id>,
     registrations: u64,
@@ -63,9 +68,24 @@ impl NodeTable {
             lease,
             random: PythonRandom::new(id_space),
             entries: BTreeMap::new(),
+            reservations: BTreeMap::new(),
             assigned_early: BTreeSet::new(),
             registrations: 0,
         }
+    }
+
+    /// Restores a reservation after a restart. A node that may be running is listed for one lease.
+    pub(crate) fn restore(&mut self, Peer { id, address }: Peer, is_listed: bool) {
+        self.reservations.insert(id, address.clone());
+        if is_listed {
+            let (number, expires) = (self.registrations, Some(self.lease));
+            self.registrations += 1;
+            self.entries.insert(id, Entry { address, incarnation: None, number, expires });
+        }
+    }
+
+    pub(crate) fn reservations(&self) -> &BTreeMap<Id, Arc<str>> {
+        &self.reservations
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -85,18 +105,18 @@ impl NodeTable {
         now: Duration,
     ) -> Result<Id, RegistrationError> {
         self.expire(now);
-        let mut entries = self.entries.iter();
-        let known = entries.find(|(_, entry)| *entry.address == *address).map(|(id, _)| *id);
+        let mut reservations = self.reservations.iter();
+        let known = reservations.find(|(_, other)| ***other == *address).map(|(id, _)| *id);
         let id = match (known, id) {
             (Some(known), id) => self.check_existing(known, id, incarnation)?,
-            (None, Some(id)) if self.entries.contains_key(&id) => {
+            (None, Some(id)) if self.reservations.contains_key(&id) => {
                 // This node had the id before the registry restarted and gave it to another one.
                 if self.lease <= now || !self.assigned_early.remove(&id) {
                     return Err(RegistrationError::IdTaken);
                 }
                 id
             }
-            (None, _) if self.entries.len() as u64 >= self.capacity() => {
+            (None, _) if self.reservations.len() as u64 >= self.capacity() => {
                 return Err(RegistrationError::Full);
             }
             (None, Some(id)) => id,
@@ -111,7 +131,9 @@ impl NodeTable {
         let number = self.entries.get(&id).map_or(self.registrations, |entry| entry.number);
         self.registrations += 1;
         let expires = (incarnation != NEVER_RENEWS).then(|| now + self.lease);
-        self.entries.insert(id, Entry { address: address.into(), incarnation, number, expires });
+        let (address, incarnation) = (Arc::<str>::from(address), Some(incarnation));
+        self.reservations.insert(id, address.clone());
+        self.entries.insert(id, Entry { address, incarnation, number, expires });
         Ok(id)
     }
 
@@ -122,9 +144,12 @@ impl NodeTable {
         id: Option<Id>,
         incarnation: u64,
     ) -> Result<Id, RegistrationError> {
-        let is_same_incarnation = self.entries[&known].incarnation == incarnation;
+        let current = self.entries.get(&known).and_then(|entry| entry.incarnation);
+        let is_same_incarnation = current.is_none_or(|current| current == incarnation);
         match id {
-            _ if incarnation == NEVER_RENEWS => Err(RegistrationError::Registered(known)),
+            _ if incarnation == NEVER_RENEWS && current.is_some() => {
+                Err(RegistrationError::Registered(known))
+            }
             None => Ok(known),
             Some(id) if is_same_incarnation && id == known => Ok(known),
             Some(_) => Err(RegistrationError::AddressTaken(known)),
@@ -135,14 +160,15 @@ impl NodeTable {
     fn draw_free_id(&mut self) -> Id {
         loop {
             let id = self.random.next();
-            if !self.entries.contains_key(&id) {
+            if !self.reservations.contains_key(&id) {
                 return id;
             }
         }
     }
 
     pub(crate) fn deregister(&mut self, id: Id) -> bool {
-        self.entries.remove(&id).is_some()
+        self.entries.remove(&id);
+        self.reservations.remove(&id).is_some()
     }
 
     /// Removes the nodes whose leases have expired, and returns them.

@@ -4,6 +4,7 @@ mod settings;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,9 @@ use rand::rngs::StdRng;
 
 use self::settings::{NodeConfig, NodeSettings, RegistrySettings, Source};
 use crate::id_scheme::{IdScheme, RingConfig};
-use crate::service::{LocalNode, Registration, Registry, Service, metrics, registry_services};
+use crate::service::{
+    LocalNode, Registration, Registry, RegistryStorage, Service, metrics, registry_services,
+};
 
 /// The registry, which assigns ids.
 pub static REGISTRY: Role = Role {
@@ -55,9 +58,14 @@ async fn registry(chassis: Chassis) -> anyhow::Result<()> {
     let settings: RegistrySettings = chassis.environment.read()?;
     let (id_space, lease) = settings.check()?;
     let meter = chassis.telemetry.meter();
-    let registry = Registry::new(id_space, lease, chassis.events.clone(), &meter);
+    let storage =
+        RegistryStorage::open(Path::new(&settings.directory), &settings.address, id_space);
+    let storage = storage.context("CHORD_DIRECTORY")?;
+    let table = storage.load(lease).await.context("CHORD_DIRECTORY")?;
+    let registry = Registry::new(table, storage, chassis.events.clone(), &meter);
     let services = registry_services(&registry);
-    chassis.serve(services, registry.remove_expired()).await
+    tokio::spawn(registry.clone().remove_expired());
+    chassis.serve_view("registry", services, move || registry.view()).await
 }
 
 /// The identity of a node, and how it joins.
@@ -91,7 +99,7 @@ async fn prepare(
                 me: Peer { id: assigned.id, address },
                 ring: RingConfig { name, id_space, id_scheme },
                 contacts: assigned.others,
-                // All nodes that the registry lists may be dead.
+                // All nodes that the registry lists may have restarted.
                 create_after: Some(create_after),
                 registry: Some(Arc::new(registration)),
             }))
@@ -140,9 +148,10 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         bytes_limit: node_config.settings.store_mib << 20,
         ..Config::new(me.clone(), ring.id_space.bits())
     };
+    let successors = config.successors();
     let protocol = Chord::new(config, contacts.clone(), StdRng::seed_from_u64(chassis::seed()));
     let (inbox, receiver) = Inbox::new();
-    let (id, node) = (me.node(), LocalNode { me, ring, replicas, mode, registry });
+    let (id, node) = (me.node(), LocalNode { me, ring, successors, mode, registry });
     let service = Service::new(&chassis, inbox.clone(), node, &contacts);
     let services = service.services(Services::default());
     tokio::spawn(service.clone().leave_on_shutdown(stop));

@@ -7,6 +7,7 @@ pub(crate) mod metrics;
 mod node;
 mod registration;
 mod registry;
+mod registry_storage;
 mod spans;
 
 use std::convert::Infallible;
@@ -18,8 +19,8 @@ use chassis::peers::{Identity, Peers};
 use chassis::telemetry::Span;
 use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown};
 use chord_protocol::{
-    Chord, Event, Message, Mode, Neighbours, Notification, OperationError, OperationResult, Peer,
-    Record, Request, View,
+    Chord, Event, Interval, Message, Mode, Neighbours, Notification, OperationError,
+    OperationResult, Peer, Record, Request, View,
 };
 use proto::ensemble::chord::v1::node_service_server::NodeServiceServer;
 use protocol::{Input, NodeId};
@@ -30,12 +31,13 @@ use tracing::{info, warn};
 use self::metrics::Metrics;
 pub(crate) use self::registration::Registration;
 pub(crate) use self::registry::Registry;
+pub(crate) use self::registry_storage::RegistryStorage;
 use self::spans::LookupSpans;
 use crate::id_scheme::RingConfig;
 
-/// Raise this when old nodes cannot understand the messages.
-const VERSION: u32 = 1;
-/// How long a stopping node waits for its successor to take the keys.
+/// Raise this when old nodes cannot understand the messages, or do not keep the rules.
+const VERSION: u32 = 2;
+/// How long a stopping node waits for other nodes to take the keys.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
 /// How often a node warns that it has not joined yet.
 const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -44,7 +46,8 @@ const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct LocalNode {
     pub(crate) me: Peer,
     pub(crate) ring: RingConfig,
-    pub(crate) replicas: usize,
+    /// The length of a full successor list.
+    pub(crate) successors: usize,
     /// The mode of lookups for which the caller sets none.
     pub(crate) mode: Mode,
     /// The registry that assigned the id, if there is one.
@@ -125,7 +128,8 @@ impl Service {
             warn!(
                 successor = ?view.successors.first(),
                 ignored_messages = view.totals.ignored,
-                "still joining the ring; ENSEMBLE_LOG=debug shows why links fail"
+                "still joining: no member responds, and a new ring needs all contacts; \
+                 ENSEMBLE_LOG=debug shows why links fail"
             );
         }
     }
@@ -145,7 +149,7 @@ impl Service {
         self.0.shutdown.request();
     }
 
-    /// Leaves the ring. Warns if the successor does not confirm in time that it has the keys.
+    /// Leaves the ring. Warns if the other nodes do not take over its keys in time.
     async fn leave(&self) {
         if !self.0.leaving.send_replace(true) {
             info!("leaving the ring");
@@ -155,7 +159,7 @@ impl Service {
         if tokio::time::timeout(LEAVE_TIMEOUT, wait_until_true(&self.0.left)).await.is_err() {
             warn!(
                 timeout = ?LEAVE_TIMEOUT,
-                "the successor may lack some keys; the replicas have them"
+                "the other nodes have not taken over all keys; they treat this stop as a crash"
             );
         }
     }
@@ -200,8 +204,10 @@ impl Service {
             Event::Successor(peer) => format!("has the successor {}", describe(peer)),
             Event::Suspected(peer) => format!("suspects {}", describe(peer)),
             Event::SuspicionCleared(peer) => format!("no longer suspects {}", describe(peer)),
-            Event::Ready(interval) => {
-                format!("is responsible for the ids after {} up to {}", interval.after, interval.to)
+            Event::Elected { interval: Interval { after, to }, term, group } => {
+                let ids: Vec<_> = group.iter().map(|peer| peer.id.to_string()).collect();
+                let group = ids.join(", ");
+                format!("serves the ids after {after} up to {to} in term {term}, with {group}")
             }
             Event::Counted(nodes) => format!("counted {nodes} nodes on the ring"),
             Event::OffRing => "is not on the ring that it counted".to_owned(),

@@ -4,9 +4,10 @@
 //! limited. Whether a message is plausible is for the protocol to decide.
 
 use chord_protocol::{
-    Action, Body, Content, EXCLUDED_LIMIT, Fingerprint, HOPS_LIMIT, Hop, ITEMS_BYTES, Id, Item,
-    KEY_LIMIT, Key, Message, NodeInfo, Operation, Outcome, PAGE_KEYS, Page, Peer, PeerRequest,
-    PeerResponse, REPLICAS_LIMIT, Reason, Rejection, VALUE_LIMIT, Value, Version,
+    Action, Assignment, Body, Content, EXCLUDED_LIMIT, Fingerprint, Group, HOPS_LIMIT, Hop,
+    ITEMS_BYTES, Id, Interval, Item, KEY_LIMIT, Key, Message, NodeInfo, Operation, Outcome,
+    PAGE_KEYS, Page, Peer, PeerRequest, PeerResponse, REPLICAS_LIMIT, Reason, Rejection,
+    SUCCESSORS_LIMIT, Step, VALUE_LIMIT, Value, Version,
 };
 use protocol::NodeId;
 
@@ -17,6 +18,9 @@ use crate::wire;
 const COUNTER_LIMIT: u64 = 1 << 63;
 /// The maximum number of buckets in one comparison.
 const BUCKETS_LIMIT: usize = 1 << 10;
+
+/// The maximum number of parts of an interval, and of groups of one part.
+const PARTS_LIMIT: usize = 1 << 16;
 
 /// The error is the reason why a message is invalid.
 type Validation = Result<(), &'static str>;
@@ -68,22 +72,31 @@ impl RingConfig {
     fn request(&self, request: &PeerRequest) -> Validation {
         match request {
             PeerRequest::GetInfo | PeerRequest::Notify => Ok(()),
-            PeerRequest::PrepareLeave(successors) => self.successors(successors),
             PeerRequest::NextHop { id, excluded, trace: _ } => {
                 self.id(*id)?;
                 each(excluded, EXCLUDED_LIMIT, |id| self.id(*id))
             }
-            PeerRequest::Execute { write, operation } => {
-                self.id(write.origin)?;
+            PeerRequest::Execute { attempt, operation } => {
+                attempt.iter().try_for_each(|attempt| self.id(attempt.write.origin))?;
                 self.operation(operation)
             }
-            PeerRequest::Replicate(items) => self.items(items),
-            PeerRequest::Compare { interval, fingerprint } => {
-                self.id(interval.after)?;
-                self.id(interval.to)?;
+            PeerRequest::Vote { interval, proposal, step } => {
+                self.interval(*interval)?;
+                counter(proposal.term)?;
+                match step {
+                    Step::Prepare => Ok(()),
+                    Step::Discard(parts) => each(parts, PARTS_LIMIT, |part| self.interval(*part)),
+                    Step::Accept(assignments) => self.assignments(assignments),
+                    Step::Commit { group, .. } => self.group(group),
+                }
+            }
+            PeerRequest::GetAssignments(interval) => self.interval(*interval),
+            PeerRequest::Replicate(_, items) => self.items(items),
+            PeerRequest::Compare { interval, fingerprint, proposal: _ } => {
+                self.interval(*interval)?;
                 counter(fingerprint.count)
             }
-            PeerRequest::Reconcile(Page { first, last, after, up_to, versions, offer: _ }) => {
+            PeerRequest::Reconcile(_, Page { first, last, after, up_to, versions }) => {
                 self.id(*first)?;
                 self.id(*last)?;
                 after.iter().chain(up_to).try_for_each(|(id, key)| self.item_key(*id, key))?;
@@ -98,15 +111,20 @@ impl RingConfig {
 
     fn response(&self, response: &PeerResponse) -> Validation {
         match response {
-            PeerResponse::Info(NodeInfo { predecessor, successors, .. }) => {
-                predecessor.iter().try_for_each(|peer| self.peer(peer))?;
-                self.successors(successors)
+            PeerResponse::Info(info) => self.info(info),
+            PeerResponse::Voted(vote) => {
+                counter(vote.highest_term)?;
+                self.assignments(&vote.assignments)?;
+                self.info(&vote.info)
             }
+            PeerResponse::Assignments(assignments) => self.assignments(assignments),
             PeerResponse::NextHop(next) => {
                 next.iter().try_for_each(|(peer, reason)| self.step(peer, *reason))
             }
             PeerResponse::Executed(outcome) => self.outcome(outcome),
-            PeerResponse::Replicated(_) | PeerResponse::Compared(None) => Ok(()),
+            PeerResponse::Replicated
+            | PeerResponse::WrongProposal
+            | PeerResponse::Compared(None) => Ok(()),
             PeerResponse::Compared(Some(buckets)) => {
                 each(buckets, BUCKETS_LIMIT, |(bucket, Fingerprint { count, .. })| {
                     ensure((*bucket as usize) < BUCKETS_LIMIT, "there is no such bucket")?;
@@ -118,6 +136,30 @@ impl RingConfig {
                 self.items(newer_items)
             }
         }
+    }
+
+    fn info(&self, NodeInfo { predecessor, successors, .. }: &NodeInfo) -> Validation {
+        predecessor.iter().try_for_each(|peer| self.peer(peer))?;
+        self.successors(successors)
+    }
+
+    fn interval(&self, interval: Interval) -> Validation {
+        self.id(interval.after)?;
+        self.id(interval.to)
+    }
+
+    fn group(&self, Group { voters, copies }: &Group) -> Validation {
+        let has_quorum = !voters.is_empty() && (1..=REPLICAS_LIMIT).contains(copies);
+        ensure(has_quorum, "a group has no quorum")?;
+        each(voters, SUCCESSORS_LIMIT + 1, |voter| self.peer(&voter.peer))
+    }
+
+    fn assignments(&self, assignments: &[(Interval, Assignment)]) -> Validation {
+        each(assignments, PARTS_LIMIT, |(part, assignment)| {
+            self.interval(*part)?;
+            counter(assignment.term)?;
+            each(&assignment.groups, PARTS_LIMIT, |group| self.group(group))
+        })
     }
 
     fn id(&self, id: Id) -> Validation {
@@ -132,13 +174,13 @@ impl RingConfig {
     }
 
     fn successors(&self, peers: &[Peer]) -> Validation {
-        each(peers, REPLICAS_LIMIT, |peer| self.peer(peer))
+        each(peers, SUCCESSORS_LIMIT, |peer| self.peer(peer))
     }
 
     fn step(&self, peer: &Peer, reason: Reason) -> Validation {
         let has_valid_index = match reason {
             Reason::Finger(index) => index < self.id_space.bits(),
-            Reason::Successor(index) => (index as usize) < REPLICAS_LIMIT,
+            Reason::Successor(index) => (index as usize) < SUCCESSORS_LIMIT,
             Reason::Entry | Reason::Responsible | Reason::Redirected => true,
         };
         ensure(has_valid_index, "there is no such finger or successor")?;
@@ -162,7 +204,8 @@ impl RingConfig {
     fn version(&self, id: Id, key: &Key, version: Version) -> Validation {
         self.item_key(id, key)?;
         self.id(version.write.origin)?;
-        counter(version.counter)
+        counter(version.time.term)?;
+        counter(version.time.counter)
     }
 
     fn items(&self, items: &[Item]) -> Validation {
@@ -205,12 +248,18 @@ impl RingConfig {
                 listing.next.iter().try_for_each(|(id, key)| self.cursor(*id, key))
             }
             Outcome::Rejected(Rejection::NotResponsible(peer)) => self.peer(peer),
-            Outcome::Located
+            Outcome::Located(_)
             | Outcome::Missing
             | Outcome::Saved
             | Outcome::Exists
             | Outcome::Removed
-            | Outcome::Rejected(Rejection::NotReady | Rejection::Busy | Rejection::Full) => Ok(()),
+            | Outcome::Rejected(
+                Rejection::NotReady
+                | Rejection::NoQuorum
+                | Rejection::Outdated
+                | Rejection::Busy
+                | Rejection::Full,
+            ) => Ok(()),
         }
     }
 }

@@ -1,147 +1,196 @@
-//! What `ensemble test chord` does: clients save keys, and find them again. The final reads must
-//! find all saved keys.
+//! What `ensemble test chord` does: clients save, overwrite, remove and find the same keys through
+//! all nodes. Every value is unique, so a read names the write that it has seen.
 
 mod bugs;
+mod checkers;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::slice;
+use std::sync::Arc;
 use std::time::Duration;
 
-use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, Operation, Violation, Workload,
-};
+use fault_test::{Client, Failure, FaultKind, NemesisConfig, PendingOperation, Timing, Workload};
 use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::checks;
 use crate::client::{self, Error};
 
-/// Each client saves this many keys, and then only finds them.
-const KEYS: u64 = 200;
-/// The time for the ring to repair itself after the faults.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The clients move on to new keys after this time. The old keys then keep their last value, so
+/// that the loss of a write stays visible.
+const GENERATION_TIME: Duration = Duration::from_secs(4);
+/// The number of keys of each kind in a generation.
+const KEYS: u64 = 2;
+/// How long a client uses one node. Without failover, both sides of a partition get requests.
+const NODE_TIME: Duration = Duration::from_secs(1);
+/// How long a final operation is retried.
+const FINAL_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+const CRASH_LIMIT: &str = "Fewer than r nodes (3) crash before the ring has recovered";
+const STABLE_LIMIT: &str = "Stable means no change for 30 rounds of stabilization (15 s)";
 
 /// The fault test of the hash table.
 pub static WORKLOAD: Workload = Workload {
     system: "chord",
-    about: "Clients save keys and find them again. In the end, all saved keys are read.",
-    client: |client| Box::pin(save_and_find(client)),
-    finish: Some(|client| Box::pin(read_saved(client))),
-    check: |history| vec![no_lost_keys(history), returns_saved_values(history)],
-    limits: &[],
+    about: "Clients save, overwrite, remove and find the same keys through all nodes. In the end, \
+        every node is asked for every key.",
+    client: |client| Box::pin(use_keys(client)),
+    finish: Some(|client| Box::pin(use_every_node(client))),
+    check: checkers::check,
+    limits: &[
+        ("chord/no-lost-keys", CRASH_LIMIT),
+        ("chord/no-stale-values", "The rates of the clocks differ by less than 10 %"),
+        ("chord/later-write-wins", "A write with an unknown outcome may take effect later"),
+        ("chord/removed-keys", CRASH_LIMIT),
+        ("chord/first-save-wins", CRASH_LIMIT),
+        ("chord/written-values", "None"),
+        ("chord/progress", "Needs r nodes of each group, or all nodes of a smaller group"),
+        ("chord/one-ring", STABLE_LIMIT),
+        ("chord/own-interval", "None"),
+        ("chord/one-owner", STABLE_LIMIT),
+        ("chord/member-count", STABLE_LIMIT),
+    ],
     nemesis: NemesisConfig {
+        role: "chord-node",
         kinds: FaultKind::IN_MEMORY,
-        // Each key is on three nodes.
+        // A write is acknowledged with three copies.
         max_faulty: |nodes| nodes.saturating_sub(1).min(2),
         is_target: |_| false,
-        ..NemesisConfig::of_processes("chord-node")
+        is_recovered: checks::is_recovered,
+        // A node is suspected after 2 s, and its lease ends at about the same time.
+        timing: Timing {
+            settings: &[],
+            long_fault: Duration::from_secs(7),
+            recovery_time: Duration::from_millis(500),
+        },
+        quick_timing: Timing {
+            settings: &[("CHORD_STABILIZE_MS", "200"), ("CHORD_RPC_TIMEOUT_MS", "400")],
+            long_fault: Duration::from_secs(3),
+            recovery_time: Duration::from_millis(200),
+        },
     },
     bugs: bugs::BUGS,
 };
 
-fn connect(client: &Client) -> Result<client::Client, Error> {
-    let addresses = client.addresses("chord-node");
-    client::Client::new(&client.connector(), &addresses, client.deadline())
+/// Draws the name of an operation, and its key. Only the keys `r…` are removed, because a removal
+/// with an unknown outcome explains every missing key. The keys `s…` are not overwritten either.
+fn draw(random: &mut StdRng, generation: u64, keys: u64) -> (&'static str, String) {
+    const CHOICES: [(&str, char); 12] = [
+        ("save", 's'),
+        ("find", 's'),
+        ("overwrite", 'o'),
+        ("overwrite", 'o'),
+        ("find", 'o'),
+        ("find", 'o'),
+        ("find", 'o'),
+        ("save", 'r'),
+        ("overwrite", 'r'),
+        ("remove", 'r'),
+        ("find", 'r'),
+        ("find", 'r'),
+    ];
+    let (name, kind) = *CHOICES.choose(random).expect("the list is not empty");
+    let age = if name == "find" { random.random_range(0..6_u64).saturating_sub(2) } else { 0 };
+    (
+        name,
+        format!("{kind}{}", generation.saturating_sub(age) * keys + random.random_range(0..keys)),
+    )
 }
 
-fn value(key: &str) -> String {
-    format!("value of {key}")
+/// One client for each node, with the name of its service.
+fn connect(client: &Client) -> Result<Vec<(String, client::Client)>, Error> {
+    let connect = |node: command::Node| {
+        let address = slice::from_ref(&node.address);
+        Ok((node.service, client::Client::new(&client.connector(), address, client.deadline())?))
+    };
+    client.nodes("chord-node").into_iter().map(connect).collect()
 }
 
-async fn save_and_find(mut client: Client) -> Result<(), Failure> {
-    let ring = connect(&client)?;
-    let mut saved = 0;
+async fn use_keys(mut client: Client) -> Result<(), Failure> {
+    let (nodes, started) = (connect(&client)?, Instant::now());
+    let (mut node, mut since) = (client.number as usize % nodes.len().max(1), started);
+    let mut writes = 0;
     while client.next().await {
-        if saved == 0 || saved < KEYS && client.random.random_bool(0.5) {
-            saved += 1;
-            let key = format!("{}.{saved}", client.number);
-            let name = format!("{}/{key}", client.run());
-            let call = client.begin("save", json!({ "key": key }));
-            match ring.save(name.as_bytes(), value(&key).as_bytes(), false, None).await {
-                Ok(done) => call.succeeded(json!({ "saved": done.outcome })),
-                Err(Error::Unknown(reason)) => call.unknown(reason),
-                Err(error) => call.failed(error),
-            }
-        } else {
-            let key = format!("{}.{}", client.number, client.random.random_range(1..=saved));
-            let call = client.begin("find", json!({ "key": key }));
-            match find(&ring, client.run(), &key).await {
-                Ok(found) => call.succeeded(found),
-                Err(error) => call.failed(error),
-            }
+        if NODE_TIME <= since.elapsed() {
+            (node, since) = (client.random.random_range(0..nodes.len()), Instant::now());
         }
+        let generation = started.elapsed().as_secs() / GENERATION_TIME.as_secs();
+        let (name, key) = draw(&mut client.random, generation, KEYS);
+        let (service, ring) = &nodes[node];
+        let mut input = json!({ "key": key, "node": service });
+        if matches!(name, "save" | "overwrite") {
+            writes += 1;
+            input["value"] = format!("{}.{writes}", client.number).into();
+        }
+        let operation = client.begin(name, &input);
+        record(operation, execute(ring, client.run(), name, &input).await);
     }
     Ok(())
 }
 
-async fn find(ring: &client::Client, run: &str, key: &str) -> Result<Value, Error> {
-    let name = format!("{run}/{key}");
-    let value = ring.find(name.as_bytes(), None).await?.outcome;
-    Ok(json!({ "found": value.map(|value| String::from_utf8_lossy(&value).into_owned()) }))
-}
-
-/// Reads all saved keys. Retries the missing ones while the ring repairs itself.
-async fn read_saved(client: Client) -> Result<(), Failure> {
-    let ring = connect(&client)?;
-    let deadline = Instant::now() + REPAIR_TIMEOUT;
-    let history = client.history();
-    let mut keys: Vec<_> = history.succeeded("save").map(|(_, call, _)| key(call)).collect();
-    while !keys.is_empty() {
-        let is_last_attempt = deadline <= Instant::now();
-        let mut missing = Vec::new();
-        for key in keys {
-            let found = find(&ring, client.run(), key).await;
-            match found {
-                Ok(found) if is_last_attempt || found["found"].is_string() => {
-                    client.begin("read", json!({ "key": key })).succeeded(found);
-                }
-                Err(error) if is_last_attempt => {
-                    client.begin("read", json!({ "key": key })).failed(error)
-                }
-                Ok(_) | Err(_) => missing.push(key),
-            }
+async fn execute(
+    ring: &client::Client,
+    run: &str,
+    name: &str,
+    input: &Value,
+) -> Result<Value, Error> {
+    let key = format!("{run}/{}", input["key"].as_str().unwrap_or_default());
+    let (key, value) = (key.as_bytes(), input["value"].as_str().unwrap_or_default().as_bytes());
+    Ok(match name {
+        "find" | "read" => {
+            let found = ring.find(key, None).await?.outcome;
+            json!({ "found": found.as_deref().map(String::from_utf8_lossy) })
         }
-        keys = missing;
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
-}
-
-fn key(call: &Operation) -> &str {
-    call.input["key"].as_str().unwrap_or_default()
-}
-
-fn no_lost_keys(history: &History) -> CheckResult {
-    let read = history.succeeded("read");
-    let read =
-        read.map(|(index, call, response)| (key(call), (index, response["found"].is_string())));
-    let read: BTreeMap<_, _> = read.collect();
-    let (mut checked, mut violation) = (0, None);
-    for (index, call, _) in history.succeeded("save").filter(|_| !read.is_empty()) {
-        checked += 1;
-        let (reason, read_index) = match read.get(key(call)) {
-            Some((_, true)) => continue,
-            Some((read_index, false)) => {
-                ("was saved, and is missing in the end", Some(*read_index))
-            }
-            None => ("was saved, and no node serves it in the end", None),
-        };
-        violation = violation.or_else(|| {
-            let calls = [index].into_iter().chain(read_index).collect();
-            Some(Violation { reason: format!("{} {reason}", key(call)), operations: calls })
-        });
-    }
-    let title = "No saved key is lost while fewer than three nodes fail at once";
-    CheckResult::new("chord/no-lost-keys", title, checked, violation)
-}
-
-fn returns_saved_values(history: &History) -> CheckResult {
-    let title = "A key that is found has the value that was saved";
-    history.check_responses("chord/saved-values", title, |input, response| {
-        let key = input["key"].as_str().unwrap_or_default();
-        match response["found"].as_str() {
-            Some(found) if found != value(key) => Err(format!("{key} has the value {found:?}")),
-            Some(_) | None => Ok(()),
-        }
+        "remove" => json!({ "removed": ring.remove(key, None).await?.outcome }),
+        _ => json!({ "saved": ring.save(key, value, name != "save", None).await?.outcome }),
     })
+}
+
+fn record(operation: PendingOperation, result: Result<Value, Error>) {
+    match result {
+        Ok(response) => operation.succeeded(response),
+        Err(Error::Unknown(reason)) => operation.unknown(reason),
+        Err(error) => operation.failed(error),
+    }
+}
+
+/// Writes a new key and reads all keys through every node. Retries errors, but never a response.
+async fn use_every_node(client: Client) -> Result<(), Failure> {
+    let (history, client) = (client.history(), Arc::new(client));
+    let keys = history.operations.iter().filter_map(|operation| operation.input["key"].as_str());
+    let keys: BTreeSet<_> = keys.collect();
+    let mut nodes = JoinSet::new();
+    for (service, ring) in connect(&client)? {
+        let write = ("write", json!({ "key": service, "node": service, "value": "last" }));
+        let reads = keys.iter().map(|key| ("read", json!({ "key": key, "node": service })));
+        let operations = std::iter::once(write).chain(reads).collect();
+        nodes.spawn(execute_all(client.clone(), ring, operations));
+    }
+    nodes.join_all().await;
+    Ok(())
+}
+
+async fn execute_all(
+    client: Arc<Client>,
+    ring: client::Client,
+    operations: Vec<(&'static str, Value)>,
+) {
+    for (name, input) in operations {
+        let (operation, deadline) = (client.begin(name, &input), Instant::now() + FINAL_TIMEOUT);
+        let mut result = execute(&ring, client.run(), name, &input).await;
+        while result.is_err() && Instant::now() < deadline {
+            sleep(RETRY_INTERVAL).await;
+            result = execute(&ring, client.run(), name, &input).await;
+        }
+        let has_failed = result.is_err();
+        record(operation, result);
+        if has_failed {
+            return;
+        }
+    }
 }

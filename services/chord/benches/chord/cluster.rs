@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use anyhow::ensure;
+use tempfile::TempDir;
 use testing::bench::peer::PeerServer;
 use testing::bench::process::{POLL_INTERVAL, Process, free_addresses};
 use testing::commands::Shell;
@@ -12,7 +13,7 @@ use testing::commands::Shell;
 pub(super) const NODES: usize = 6;
 /// m: six nodes need no more than 256 ids.
 const BITS: &str = "8";
-/// r: the number of replicas of each key, in addition to the responsible node.
+/// r: the number of copies of an acknowledged write.
 pub(super) const REPLICAS: usize = 3;
 
 /// Six processes. Dropping this kills them.
@@ -22,6 +23,8 @@ pub(super) struct Cluster {
     pub(super) registry: Option<Process>,
     pub(super) processes: Vec<Process>,
     pub(super) addresses: [SocketAddr; NODES],
+    /// The directory of the registry.
+    _directory: Option<TempDir>,
 }
 
 impl Cluster {
@@ -30,14 +33,23 @@ impl Cluster {
     pub(super) async fn native() -> anyhow::Result<Self> {
         let [registry_address] = free_addresses();
         let binary = env!("CARGO_BIN_EXE_chord-registry");
-        let mut registry = start("registry", binary, [registry_address.to_string(), BITS.into()])?;
+        let directory = TempDir::new()?;
+        let mut registry = command(binary, [registry_address.to_string(), BITS.into()]);
+        registry.env("CHORD_DIRECTORY", directory.path());
+        let mut registry = Process::start("registry", registry)?;
         registry.serving(registry_address, POLL_INTERVAL).await?;
         let addresses = free_addresses();
-        let mut cluster = Self { registry: Some(registry), processes: Vec::new(), addresses };
+        let mut cluster = Self {
+            registry: Some(registry),
+            processes: Vec::new(),
+            addresses,
+            _directory: Some(directory),
+        };
         for (index, address) in addresses.iter().enumerate() {
             let binary = env!("CARGO_BIN_EXE_chord-node");
             let arguments = [registry_address.to_string(), address.to_string()];
-            let mut node = start(&format!("node {}", index + 1), binary, arguments)?;
+            let mut node =
+                Process::start(format!("node {}", index + 1), command(binary, arguments))?;
             node.serving(*address, POLL_INTERVAL).await?;
             cluster.processes.push(node);
         }
@@ -48,7 +60,8 @@ impl Cluster {
     /// Starts a relay in which each process can forward to every other.
     pub(super) async fn relay() -> anyhow::Result<Self> {
         let addresses: [_; NODES] = free_addresses();
-        let mut cluster = Self { registry: None, processes: Vec::new(), addresses };
+        let mut cluster =
+            Self { registry: None, processes: Vec::new(), addresses, _directory: None };
         for address in addresses {
             // Its name is its address, as in the paths of Chord nodes.
             let (name, next) = (address.to_string(), addresses.into());
@@ -69,8 +82,8 @@ impl Cluster {
     }
 }
 
-fn start(name: &str, binary: &str, arguments: [String; 2]) -> anyhow::Result<Process> {
+fn command(binary: &str, arguments: [String; 2]) -> Command {
     let mut command = Command::new(binary);
     command.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on").args(arguments);
-    Process::start(name, command)
+    command
 }

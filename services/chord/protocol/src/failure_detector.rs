@@ -11,7 +11,7 @@ use crate::{Chord, Event, Id, Peer, PeerRequest, Purpose};
 
 /// The maximum number of suspected nodes; the oldest are forgotten first.
 const SUSPECTED_LIMIT: usize = 64;
-const CONTACTS_LIMIT: usize = 256;
+pub(crate) const CONTACTS_LIMIT: usize = 256;
 /// Maintenance rounds during which a node that left is remembered, because others may still name
 /// it.
 const LEFT_TICKS: u32 = 10;
@@ -79,8 +79,8 @@ impl FailureDetector {
         self.left.insert(id, until);
     }
 
-    pub(crate) fn has_recent_leavers(&self) -> bool {
-        !self.left.is_empty()
+    pub(crate) fn has_left(&self, id: Id) -> bool {
+        self.left.contains_key(&id)
     }
 
     pub(crate) fn expire(&mut self, now: Duration) {
@@ -92,14 +92,6 @@ impl Chord {
     /// Clears the suspicion of a node that has sent a message.
     pub(crate) fn mark_alive(&mut self, from: &Peer, out: &mut Outbox<Self>) {
         self.detector.timeouts.remove(&from.id);
-        if self.leaves_without_successor() {
-            // The node may take over the keys. It remains suspected until it has confirmed that it
-            // is a member.
-            if !self.has_pending(from.id) {
-                self.send_request(from, PeerRequest::GetInfo, Purpose::Probe, out);
-            }
-            return;
-        }
         if self.detector.remove_suspected(from.id) {
             Self::emit(Event::SuspicionCleared(from.clone()), out);
         }
@@ -111,20 +103,6 @@ impl Chord {
 
     pub(crate) fn has_pending(&self, id: Id) -> bool {
         self.pending.values().any(|sent| sent.peer.id == id)
-    }
-
-    /// Detects that this process was suspended. Another node may have served its interval
-    /// meanwhile, so the successor must accept it again and the replicas must be compared before it
-    /// continues.
-    pub(crate) fn detect_suspension(&mut self) {
-        let max_tick_gap = self.config.stabilize_interval + self.config.rpc_timeout;
-        if self.now <= self.last_tick + max_tick_gap || self.successors.is_empty() {
-            return;
-        }
-        self.last_tick = self.now;
-        self.ready = None;
-        self.accepted_by = None;
-        self.synced.clear();
     }
 
     pub(crate) fn on_timeout(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
@@ -159,8 +137,7 @@ impl Chord {
 
     /// Counts the timeout of a request. The node is pinged again at once, or suspected after too
     /// many. Requests that were sent before the last timeout do not count, because one short pause
-    /// makes all of them time out. A suspended node is therefore suspected only after a pause that
-    /// its own `detect_suspension` notices.
+    /// makes all of them time out.
     fn count_timeout(&mut self, peer: &Peer, sent_at: Duration, out: &mut Outbox<Self>) {
         if self.detector.is_gone(peer.id) || self.known_peer(peer.id).is_none() {
             return;
@@ -182,7 +159,6 @@ impl Chord {
         self.totals.suspicions += 1;
         Self::emit(Event::Suspected(peer.clone()), out);
         self.detector.add_suspected(peer.clone());
-        self.primaries.remove(&peer.id);
         self.remove_peer(peer, &[], out);
     }
 
@@ -194,7 +170,6 @@ impl Chord {
         out: &mut Outbox<Self>,
     ) {
         self.detector.add_left(peer.id, self.now + self.config.stabilize_interval * LEFT_TICKS);
-        self.primaries.remove(&peer.id);
         self.remove_peer(peer, replacements, out);
     }
 
@@ -216,7 +191,8 @@ impl Chord {
             .into_iter()
             .filter(|peer| peer.id != self.config.me.id && self.id_space.contains(peer.id));
         let peers = valid.take(CONTACTS_LIMIT).collect::<Vec<_>>();
-        if !peers.is_empty() {
+        // A joining node without contacts starts a ring.
+        if !peers.is_empty() || !self.is_member() {
             self.contacts = peers;
         }
     }

@@ -72,6 +72,12 @@ impl IdSpace {
         Id(id.0.wrapping_add(steps) & self.last().0)
     }
 
+    /// The id before `id`.
+    #[must_use]
+    pub fn before(self, id: Id) -> Id {
+        self.after(id, u64::MAX)
+    }
+
     /// Clockwise distance; 0 from an id to itself.
     pub fn distance(self, from: Id, to: Id) -> u64 {
         to.0.wrapping_sub(from.0) & self.last().0

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use protocol::RequestId;
 
-use crate::{Hop, Interval, Mode, Operation, Outcome, Peer};
+use crate::{Hop, Id, Interval, Mode, Operation, Outcome, Peer};
 
 /// A request from a local caller, which chooses the request id.
 #[derive(Clone, Debug)]
@@ -18,8 +18,11 @@ pub enum Request {
     SetContacts(Vec<Peer>),
     /// The address of this peer belongs to another node.
     WrongPeer(Peer),
-    /// Hands the keys over to the successor, then leaves the ring.
+    /// Waits until other nodes have the keys, then leaves the ring.
     Leave,
+    /// These nodes have stopped for good, so the election of this node continues without them. If
+    /// they still run, acknowledged writes can be lost.
+    Forget(Vec<Id>),
 }
 
 /// A notification to local callers.
@@ -64,6 +67,8 @@ pub enum OperationError {
     Full,
     /// Not executed: this node is joining or leaving.
     NotReady,
+    /// Not executed: too few of the nodes that have the key respond.
+    NoQuorum,
     /// Not executed: no responsible node was found in time.
     LookupFailed,
     /// Timed out: the write may have been executed, or may still be.
@@ -83,8 +88,15 @@ pub enum Event {
     Suspected(Peer),
     /// A suspected node responded again.
     SuspicionCleared(Peer),
-    /// The node serves this interval.
-    Ready(Interval),
+    /// The node has won an election, and serves its interval.
+    Elected {
+        /// The interval.
+        interval: Interval,
+        /// The term.
+        term: u64,
+        /// The nodes that store the keys.
+        group: Vec<Peer>,
+    },
     /// The member count returned: there is one ordered ring with this many nodes.
     Counted(u64),
     /// The member count skipped this node, so it is an appendage: it leads to the ring, but is not

@@ -21,7 +21,7 @@ pub struct Member<'a> {
     pub predecessor: Option<&'a Peer>,
     /// The nodes after it, in order.
     pub successors: &'a [Peer],
-    /// r: the length of a full successor list.
+    /// The length of a full successor list.
     pub replicas: usize,
     /// Whether it serves its interval.
     pub ready: bool,
@@ -79,7 +79,7 @@ impl<'a> Invariants<'a> {
         violations
     }
 
-    /// The first successor that is a member. A node with fewer than r successors knows all others,
+    /// The first successor that is a member. A node whose list is not full knows all others,
     /// so when those are dead it is its own successor.
     fn best_successor(&self, member: &Member) -> Option<Id> {
         let is_alive = |peer: &&Peer| self.members.get(&peer.id).is_some_and(|it| it.node == *peer);

@@ -1,27 +1,31 @@
 //! How a node creates, joins and leaves the ring (section IV-E of the paper).
 //!
 //! To join, a node looks up its successor through a contact (a node whose address it knows), copies
-//! that node's successor list, and fetches the keys for which it will be responsible. Only then
-//! does it announce itself. Its predecessor finds it by stabilization.
+//! that node's successor list, and announces itself. Its predecessor finds it by stabilization, and
+//! its first election brings it the keys.
 //!
-//! A leaving node accepts no new requests and finishes those of its own callers. It hands all keys
-//! to the first successor that is not leaving too, and then notifies both neighbours, so that they
-//! need not detect a failure. If all nodes that it knows are leaving, the whole ring is being
-//! stopped, and the keys are discarded.
+//! A node creates a ring only if it has no contacts, or if all of them report that they are joining
+//! too. Silent contacts may be a ring behind a partition, whose keys a new ring would call missing.
+//!
+//! A leaving node accepts no new requests and finishes those of its own callers. It then notifies
+//! its neighbours and its groups, and votes in their elections until no group includes it. If all
+//! nodes that it knows are leaving, the whole ring is being stopped, and the keys are discarded.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::Outbox;
+use protocol::{Outbox, RequestId};
 
+use crate::failure_detector::CONTACTS_LIMIT;
 use crate::lookup::Goal;
 use crate::{
-    Chord, Event, Id, Interval, Neighbours, NodeInfo, Notification, Peer, PeerResponse, Phase,
+    Assignment, Chord, Event, Group, Id, Interval, Neighbours, NodeInfo, Notification, Peer,
+    PeerRequest, Phase, Purpose,
 };
-use crate::{PeerRequest, Purpose};
 
 /// A joining node waits for a response at most eight times as long as a member.
 const MAX_TIMEOUT_DOUBLINGS: u32 = 3;
+const TIMED_OUT_LIMIT: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Joining {
@@ -30,88 +34,102 @@ pub(crate) struct Joining {
     /// The number of contacts that were tried, in turn.
     next: usize,
     in_progress: bool,
-    /// When a contact with a smaller id last reported that it is joining too.
-    smaller_joiner_at: Option<Duration>,
+    /// When each contact last reported that it is joining too.
+    joiners: BTreeMap<Id, Duration>,
+    /// The last requests that have timed out.
+    timed_out: VecDeque<RequestId>,
     /// How often the timeout of its requests was doubled.
     timeout_doublings: u32,
-    /// The successor, and its predecessor.
-    neighbours: Option<(Peer, Option<Peer>)>,
 }
 
 impl Chord {
     pub(crate) fn join(&mut self, out: &mut Outbox<Self>) {
-        let (now, contacts) = (self.now, self.contacts.len());
+        let (now, me, report_time) = (self.now, self.config.me.id, self.config.lease());
         let Phase::Joining(joining) = &mut self.phase else { return };
         let since = *joining.silent_since.get_or_insert(now);
-        if joining.neighbours.is_some() || joining.in_progress {
-            return;
-        }
-        let Some(at) = joining.next.checked_rem(contacts) else { return self.create(out) };
-        if let Some(wait) = self.config.create_after
-            && contacts <= joining.next
-            // A joining contact with a smaller id starts the ring first. The wait is limited,
-            // because that contact may be configured never to start one.
-            && since + wait <= now
-            && (joining.smaller_joiner_at.is_none_or(|at| at + wait <= now)
-                || since + 3 * wait <= now)
-        {
+        let Some(at) = joining.next.checked_rem(self.contacts.len()) else {
+            return self.create(out);
+        };
+        // Of several joining nodes, the one with the smallest id starts the ring.
+        let may_create = self.config.create_after.is_some_and(|wait| since + wait <= now)
+            && self.contacts.iter().all(|peer| me < peer.id);
+        let is_joining =
+            |peer: &Peer| joining.joiners.get(&peer.id).is_some_and(|at| now < *at + report_time);
+        if may_create && self.contacts.iter().all(is_joining) {
             return self.create(out);
         }
-        joining.next += 1;
-        joining.in_progress = true;
-        let contact = self.contacts[at].clone();
-        let next = self.id_space.after(self.config.me.id, 1);
-        self.look_up_through(&contact, next, Goal::Join, out);
+        if !std::mem::replace(&mut joining.in_progress, true) {
+            joining.next += 1;
+            let contact = self.contacts[at].clone();
+            self.look_up_through(&contact, self.id_space.after(me, 1), Goal::Join, out);
+        }
+        for contact in if may_create { self.contacts.clone() } else { Vec::new() } {
+            self.send_request(&contact, PeerRequest::GetInfo, Purpose::Contact, out);
+        }
     }
 
     /// The timeout of a request to another node. It grows while this node joins a slow ring.
     pub(crate) fn rpc_timeout(&self) -> Duration {
         let doublings = match &self.phase {
             Phase::Joining(joining) => joining.timeout_doublings,
-            Phase::Member | Phase::Leaving(_) | Phase::Left => 0,
+            Phase::Member | Phase::Leaving { .. } | Phase::Left => 0,
         };
         self.config.rpc_timeout * (1 << doublings)
     }
 
-    /// A response arrived after its timeout, so the ring is slow. With the same timeout, a joining
-    /// node could miss every response and never become a member.
-    pub(crate) fn on_late_response(&mut self, response: &PeerResponse) {
+    pub(crate) fn on_join_timeout(&mut self, request_id: RequestId) {
         if let Phase::Joining(joining) = &mut self.phase {
-            let doublings = joining.timeout_doublings + 1;
-            joining.timeout_doublings = doublings.min(MAX_TIMEOUT_DOUBLINGS);
-            // Only members know the next node, so there is a ring to join.
-            if let PeerResponse::NextHop(Some(_)) = response {
-                joining.silent_since = Some(self.now);
-            }
+            joining.timed_out.push_front(request_id);
+            joining.timed_out.truncate(TIMED_OUT_LIMIT);
+        }
+    }
+
+    /// If a response arrives after its timeout, the ring is slow. With the same timeout, a joining
+    /// node could miss every response and never become a member. A duplicate shows no such thing.
+    pub(crate) fn on_late_response(&mut self, request_id: RequestId) {
+        if let Phase::Joining(joining) = &mut self.phase
+            && joining.timed_out.contains(&request_id)
+        {
+            joining.timed_out.clear();
+            joining.timeout_doublings = (joining.timeout_doublings + 1).min(MAX_TIMEOUT_DOUBLINGS);
         }
     }
 
     fn create(&mut self, out: &mut Outbox<Self>) {
         self.phase = Phase::Member;
-        Self::emit(Event::RingCreated, out);
+        self.ring = Some(self.voter.incarnation);
         let me = self.config.me.clone();
+        let groups = vec![Group { voters: vec![self.voter.clone()], copies: self.config.replicas }];
+        let term = self.votes.highest_term.saturating_add(1);
+        self.learn(Interval::new(me.id, me.id), &Assignment { term, is_committed: true, groups });
+        Self::emit(Event::RingCreated, out);
         out.notify(Notification::Joined(Neighbours { predecessor: me.clone(), successor: me }));
-        self.try_become_ready(out);
     }
 
-    /// A contact is not a member either. If its id is smaller, it may start a ring first.
-    pub(crate) fn on_joining_contact(&mut self, id: Id) {
-        let (now, me) = (self.now, self.config.me.id);
+    /// A member has sent a message to this joining node, so there is a ring to join.
+    pub(crate) fn on_ring_seen(&mut self, from: &Peer, ring: u64) {
+        let Phase::Joining(joining) = &mut self.phase else { return };
+        joining.silent_since = Some(self.now);
+        self.ring = Some(ring);
+        if !self.contacts.contains(from) && self.contacts.len() < CONTACTS_LIMIT {
+            self.contacts.push(from.clone());
+        }
+    }
+
+    pub(crate) fn on_contact_info(&mut self, from: &Peer, info: &NodeInfo) {
         if let Phase::Joining(joining) = &mut self.phase
-            && id < me
+            && !info.member
+            && !info.leaving
         {
-            joining.smaller_joiner_at = Some(now);
+            joining.joiners.insert(from.id, self.now);
         }
     }
 
     pub(crate) fn on_successor_found(&mut self, found: Option<&Peer>, out: &mut Outbox<Self>) {
-        let Some(peer) = found else { return self.try_next_contact() };
-        if let Phase::Joining(joining) = &mut self.phase {
-            // Only members serve lookups. If this attempt fails, try the same contact again.
-            joining.silent_since = Some(self.now);
-            joining.next -= 1;
+        match found {
+            Some(peer) => self.send_request(peer, PeerRequest::GetInfo, Purpose::Join, out),
+            None => self.try_next_contact(),
         }
-        self.send_request(peer, PeerRequest::GetInfo, Purpose::Join, out);
     }
 
     /// The contact did not help. The next maintenance round tries another one.
@@ -138,152 +156,57 @@ impl Chord {
         {
             return self.send_request(nearer, PeerRequest::GetInfo, Purpose::Join, out);
         }
-        joining.neighbours = Some((from.clone(), before.clone()));
-        self.adopt_successor(from, &info.successors, out);
-        // If the predecessor is unknown, fetch the whole circle up to this node.
-        let after = before.map_or(from.id, |peer| peer.id);
-        self.compare(from, Interval::new(after, me), out);
-    }
-
-    /// The keys have been fetched, so the node becomes a member.
-    pub(crate) fn on_keys_fetched(&mut self, from: &Peer, out: &mut Outbox<Self>) {
-        let Phase::Joining(joining) = &mut self.phase else { return };
-        let Some((successor, before)) = joining.neighbours.take_if(|(peer, _)| peer == from) else {
-            return;
-        };
         self.phase = Phase::Member;
-        let predecessor = before.clone().unwrap_or_else(|| successor.clone());
-        out.notify(Notification::Joined(Neighbours { predecessor, successor: successor.clone() }));
-        self.send_request(&successor, PeerRequest::Notify, Purpose::Notify, out);
+        self.adopt_successor(from, &info.successors, out);
+        let predecessor = before.clone().unwrap_or_else(|| from.clone());
+        out.notify(Notification::Joined(Neighbours { predecessor, successor: from.clone() }));
+        self.notify_successor(out);
         // The ping announces this node to its predecessor.
         if let Some(before) = before {
             self.ping(&before, out);
         }
     }
 
-    pub(crate) fn on_fetch_failed(&mut self, from: &Peer) {
-        if let Phase::Joining(joining) = &mut self.phase
-            && joining.neighbours.take_if(|(peer, _)| peer == from).is_some()
-        {
-            joining.in_progress = false;
-            self.successors.clear();
-        }
-    }
-
     pub(crate) fn leave(&mut self, out: &mut Outbox<Self>) {
-        self.wants_to_leave = true;
         match self.phase {
             Phase::Joining(_) => self.finish_leaving(out),
-            Phase::Member if self.is_being_joined() => (),
-            Phase::Member => {
-                self.phase = Phase::Leaving(BTreeSet::new());
-                self.ready = None;
-                self.notify_successor(out);
-            }
-            Phase::Leaving(_) | Phase::Left => (),
+            Phase::Member => self.phase = Phase::Leaving { since: self.now, has_announced: false },
+            Phase::Leaving { .. } | Phase::Left => (),
         }
     }
 
-    /// Whether a node is joining through this one. In a small ring, every node that replicates to
-    /// this one is a successor, except one that is joining.
-    fn is_being_joined(&self) -> bool {
-        let known = |id: &Id| self.successors.iter().any(|peer| peer.id == *id);
-        self.successors.len() < self.config.replicas && !self.primaries.keys().all(known)
-    }
-
-    /// Hands all keys to the successor if this node is leaving, its writes are complete and its own
-    /// callers have their results.
+    /// Continues to leave, once the writes of this node are complete and its own callers have their
+    /// results.
     pub(crate) fn hand_over(&mut self, out: &mut Outbox<Self>) {
-        let busy = !self.writes.is_empty() || !self.callers.is_empty();
-        if !matches!(self.phase, Phase::Leaving(_)) || busy {
+        let Phase::Leaving { since, has_announced } = self.phase else { return };
+        if !self.writes.is_empty() || !self.callers.is_empty() {
             return;
         }
-        let Some(successor) = self.successors.first().cloned() else {
-            // There is no successor for the keys. A suspected node may only be partitioned away, so
-            // wait for it, unless others are leaving: then it has probably left too.
-            if self.store.is_empty()
-                || self.detector.suspected().next().is_none()
-                || self.detector.has_recent_leavers()
-            {
-                self.finish_leaving(out);
-            }
-            return;
-        };
-        if self.is_announcing_leave() {
-            return;
+        self.end_term(out);
+        let assignments = self.votes.assignments.all().into_iter().map(|(_, it)| it);
+        let own: Vec<_> = assignments.filter(|it| it.includes(&self.voter)).collect();
+        let others = own.iter().flat_map(|it| it.voters()).map(|voter| voter.peer.clone());
+        let others: BTreeSet<_> = others.filter(|peer| peer.id != self.config.me.id).collect();
+        // An election in which it has voted as a member may still add it to a group.
+        let may_be_added = self.votes.has_open_promise() && self.now < since + self.config.lease();
+        let is_released = own.is_empty() && !may_be_added;
+        let is_last =
+            self.successors.is_empty() && others.iter().all(|peer| self.detector.has_left(peer.id));
+        if !has_announced {
+            self.phase = Phase::Leaving { since, has_announced: true };
+            self.announce_leave(others, out);
         }
-        match self.store.first_outside(&[self.stored_interval()]) {
-            // The key arrived while the successor was unknown, or was a different node.
-            Some((id, _)) if !self.is_offering() => {
-                self.look_up_through(&successor, id, Goal::Misplaced, out);
-            }
-            Some(_) => (),
-            None => self.compare(&successor, self.stored_interval(), out),
-        }
-    }
-
-    /// Another node is leaving at the same time as this one, so it cannot take this node's keys.
-    pub(crate) fn skip_leaving(
-        &mut self,
-        peer: &Peer,
-        replacements: &[Peer],
-        out: &mut Outbox<Self>,
-    ) {
-        if self.successors.first() == Some(peer)
-            && let Phase::Leaving(unacknowledged) = &mut self.phase
-        {
-            unacknowledged.clear();
-        }
-        self.mark_as_left(peer, replacements, out);
-    }
-
-    /// Whether the node is leaving and knows no successor for its keys.
-    pub(crate) fn leaves_without_successor(&self) -> bool {
-        matches!(self.phase, Phase::Leaving(_)) && self.successors.is_empty()
-    }
-
-    /// The interval that covers this node's own keys and its replicas.
-    pub(crate) fn stored_interval(&self) -> Interval {
-        Interval::new(self.successor().id, self.config.me.id)
-    }
-
-    /// The successor has all keys, so notify the neighbours that this node leaves.
-    pub(crate) fn announce_leave(&mut self, to: &Peer, out: &mut Outbox<Self>) {
-        let Phase::Leaving(unacknowledged) = &mut self.phase else { return };
-        if self.successors.first() != Some(to) {
-            return;
-        }
-        let neighbours = [Some(to.clone()), self.predecessor.clone()];
-        let neighbours = neighbours.into_iter().flatten().collect::<BTreeSet<_>>();
-        unacknowledged.clone_from(&neighbours);
-        let request = PeerRequest::Leave {
-            predecessor: self.predecessor.clone(),
-            successors: self.successors.clone(),
-        };
-        for neighbour in neighbours {
-            self.send_request(&neighbour, request.clone(), Purpose::Leave, out);
-        }
-    }
-
-    /// Whether the node waits for responses to its announcement. It must not hand over again
-    /// meanwhile, because the successor would take it back as predecessor, and later suspect it.
-    pub(crate) fn is_announcing_leave(&self) -> bool {
-        matches!(&self.phase, Phase::Leaving(unacknowledged) if !unacknowledged.is_empty())
-            && self.pending.values().any(|sent| matches!(sent.purpose, Purpose::Leave))
-    }
-
-    /// A neighbour has acknowledged the departure, or timed out. Only the successor must
-    /// acknowledge it.
-    pub(crate) fn on_leave_response(
-        &mut self,
-        from: &Peer,
-        acknowledged: bool,
-        out: &mut Outbox<Self>,
-    ) {
-        let Phase::Leaving(unacknowledged) = &mut self.phase else { return };
-        let is_done = acknowledged || self.successors.first() != Some(from);
-        if is_done && unacknowledged.remove(from) && unacknowledged.is_empty() {
+        if is_released || is_last {
             self.finish_leaving(out);
+        }
+    }
+
+    fn announce_leave(&mut self, mut peers: BTreeSet<Peer>, out: &mut Outbox<Self>) {
+        let (predecessor, successors) = (self.predecessor.clone(), self.successors.clone());
+        peers.extend(predecessor.iter().chain(successors.first()).cloned());
+        let request = PeerRequest::Leave { predecessor, successors };
+        for peer in peers {
+            self.send_request(&peer, request.clone(), Purpose::Candidate, out);
         }
     }
 

@@ -4,7 +4,8 @@
 //! "Chord: A Scalable Peer-to-Peer Lookup Protocol for Internet Applications" (2003). Its
 //! maintenance follows Zave, "Reasoning about Identifier Spaces: How to Make Chord Correct" (2017).
 //! Replication follows Cates, "Robust and Efficient Data Management for a Distributed Hash Table"
-//! (2003).
+//! (2003). Chord alone lets two nodes serve one key during a partition, so a node must also win an
+//! election among the replicas of its interval.
 //!
 //! | file | what it contains |
 //! |---|---|
@@ -17,6 +18,11 @@
 //! | `failure_detector` | failure detection |
 //! | `finger_table` | the finger table, and `fix_fingers` |
 //! | `lookup` | `find_successor`, iterative and recursive, and `closest_preceding_node` |
+//! | `group` | the nodes that store an interval, and their quorums |
+//! | `election` | how a node becomes responsible for its interval, and its lease |
+//! | `promises` | the rules that say when a candidate has enough votes |
+//! | `voting` | the voter's side of an election |
+//! | `range_map` | a value for every id, stored by ranges |
 //! | `replication` | operations at the responsible node: find, save, remove, replicate |
 //! | `anti_entropy` | finds and repairs differences between two nodes |
 //! | `store` | the items of a node, and their fingerprints |
@@ -25,29 +31,29 @@
 //!
 //! # Guarantees
 //!
-//! - The ring repairs itself while fewer than r consecutive nodes fail at once: there is one
-//!   ordered ring, and every member is on it or leads to it (Zave's invariant).
-//! - An acknowledged save or remove is on r nodes, or on all nodes if there are fewer. It survives
-//!   while fewer than r consecutive nodes fail before the ring has repaired itself and copied their
-//!   keys again.
-//! - A key holds the value that was saved last. A save does not replace an existing value unless it
-//!   is an overwrite. Retries of a save have no further effect.
-//! - A node serves its interval only after its successor has accepted it as predecessor and all
-//!   replicas have been compared. A node that was suspended repeats both steps.
+//! - The operations on one key are linearizable, also during partitions and pauses of any length.
+//!   A node that cannot be sure responds with an error.
+//! - An acknowledged save or remove is on r nodes. It is on fewer only if the ring has never had r
+//!   nodes, or has become smaller because nodes left.
+//! - The ring repairs itself while fewer than r nodes fail at once: there is one ordered ring, and
+//!   every member is on it or leads to it (Zave's invariant).
 //! - The parts of a partitioned ring merge again, because each part remembers nodes of the other.
 //!
 //! # Limits
 //!
-//! Nothing is on disk, so keys are lost if all r replicas fail at once. A node that stores twice
-//! its limit rejects further replicas, so those keys have one replica fewer. During a partition, or
-//! when a live node is suspected, two nodes may serve the same key. If both accept a value, one of
-//! the two wins on all nodes. A removed key may return if a replica was unreachable for longer than
-//! `Config::tombstone_ttl`. Nodes trust each other: a byzantine node can corrupt the ring, so the
-//! service must check identities.
+//! Nothing is on disk, so keys can be lost if r nodes of a group crash before the next election. An
+//! interval is served only while r nodes of its group respond, or all of a smaller group; otherwise
+//! it waits until they respond, restart, or are given up with [`Request::Forget`]. It is not served
+//! while an election copies its keys. Leases assume that the rates of clocks differ by less than
+//! 10 %, and an address has one process at a time. The size limit stops saves, but not the copies
+//! of an election. Nodes trust each other: a byzantine node can corrupt the ring, so the service
+//! must check identities.
 
 mod anti_entropy;
+mod election;
 mod failure_detector;
 mod finger_table;
+mod group;
 mod id_space;
 mod interface;
 mod invariants;
@@ -55,11 +61,14 @@ mod join_leave;
 mod lookup;
 mod member_count;
 mod message;
+mod promises;
+mod range_map;
 mod replication;
 mod stabilization;
 mod store;
 mod types;
 mod view;
+mod voting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -68,9 +77,11 @@ use protocol::{Input, Outbox, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use self::anti_entropy::{Primary, Repair, RepairKind};
+use self::anti_entropy::Repair;
+use self::election::{ELECTIONS_LIMIT, Poll, Term};
 use self::failure_detector::FailureDetector;
 use self::finger_table::FingerTable;
+pub use self::group::{Assignment, Group, Proposal, Voter};
 pub use self::id_space::{Id, IdSpace, Interval};
 pub use self::interface::{
     Event, Neighbours, Notification, OperationError, OperationResult, Record, Request, Timer,
@@ -80,14 +91,16 @@ use self::join_leave::Joining;
 use self::lookup::{Goal, Lookup};
 pub use self::message::{
     Body, Fingerprint, MemberCount, Message, NodeInfo, Page, PeerRequest, PeerResponse, Route,
+    Step, Vote,
 };
 use self::replication::{Caller, RecentWrites, Write};
 use self::store::Store;
 pub use self::types::{
-    Action, Content, Hop, Item, Key, Listing, Mode, Operation, Outcome, Peer, Reason, Rejection,
-    Value, Version, WriteId,
+    Action, Attempt, Content, Hop, Item, Key, Listing, Mode, Operation, Outcome, Peer, Reason,
+    Rejection, Timestamp, Value, Version, WriteId,
 };
 pub use self::view::{FingerRun, Totals, View};
+use self::voting::Votes;
 
 /// The longest key, in bytes.
 pub const KEY_LIMIT: usize = 4 << 10;
@@ -97,8 +110,10 @@ pub const VALUE_LIMIT: usize = 1 << 20;
 pub const HOPS_LIMIT: usize = 128;
 /// The maximum number of nodes that a lookup may exclude.
 pub const EXCLUDED_LIMIT: usize = 32;
+/// The maximum of r.
+pub const REPLICAS_LIMIT: usize = 9;
 /// The maximum length of the successor list.
-pub const REPLICAS_LIMIT: usize = 16;
+pub const SUCCESSORS_LIMIT: usize = 2 * REPLICAS_LIMIT - 2;
 /// The maximum number of bytes of items in one message, unless one item alone is longer.
 pub const ITEMS_BYTES: usize = 1 << 20;
 /// The maximum number of keys in one page.
@@ -111,8 +126,7 @@ pub struct Config {
     pub me: Peer,
     /// m: the number of bits of an id, 1 to 64.
     pub bits: u32,
-    /// r: the length of the successor list. The successors also replicate the node's keys. 1 to
-    /// [`REPLICAS_LIMIT`].
+    /// r: the number of copies of an acknowledged write, 2 to [`REPLICAS_LIMIT`].
     pub replicas: usize,
     /// Time between two maintenance rounds: `stabilize`, `check_predecessor`, `fix_fingers` and
     /// anti-entropy.
@@ -121,12 +135,12 @@ pub struct Config {
     pub rpc_timeout: Duration,
     /// Consecutive timeouts after which a node counts as dead.
     pub max_timeouts: u32,
-    /// How long all contacts must be silent before the node starts a new ring; `None`: it never
-    /// does. A node without contacts starts one at once.
+    /// How long the node waits before it starts a new ring, if all contacts report that they are
+    /// joining too; `None`: it never does. A node without contacts starts one at once.
     pub create_after: Option<Duration>,
     /// Size of keys and values above which the node rejects saves.
     pub bytes_limit: u64,
-    /// How long the tombstone of a removed key is kept.
+    /// How long the tombstone of a removed key is kept at least.
     pub tombstone_ttl: Duration,
     /// The maximum number of concurrent lookups; further operations are rejected.
     pub max_lookups: usize,
@@ -149,6 +163,21 @@ impl Config {
             max_lookups: 4096,
         }
     }
+
+    /// The size of a group: 2r − 1, so that r nodes are a majority.
+    pub fn group_size(&self) -> usize {
+        2 * self.replicas - 1
+    }
+
+    /// The length of a full successor list.
+    pub fn successors(&self) -> usize {
+        self.group_size() - 1
+    }
+
+    /// The duration of a lease. It outlasts the loss of one renewal.
+    pub fn lease(&self) -> Duration {
+        2 * (self.stabilize_interval + self.rpc_timeout)
+    }
 }
 
 #[derive(Debug)]
@@ -157,8 +186,12 @@ enum Phase {
     Joining(Joining),
     /// A ring member, or an appendage in Zave's terms: its successors lead to the ring.
     Member,
-    /// Handing over its keys. These neighbours have not yet acknowledged that it leaves.
-    Leaving(BTreeSet<Peer>),
+    /// Voting until no group includes it.
+    Leaving {
+        since: Duration,
+        /// Whether it has notified the other nodes in this maintenance round.
+        has_announced: bool,
+    },
     /// No longer part of the ring.
     Left,
 }
@@ -183,14 +216,18 @@ enum Purpose {
     Probe,
     /// The peer becomes the successor of this joining node.
     Join,
-    /// Announces that this node leaves.
-    Leave,
+    /// Checks whether a contact of this joining node is joining too.
+    Contact,
+    /// Belongs to an election of this node.
+    Vote(Poll),
+    /// Requests the group of an interval.
+    Inquire,
     /// Belongs to the lookup with this request id.
     Lookup(RequestId),
     /// Replicates this write.
     Replicate((Id, Key), Version),
     /// Compares and repairs keys.
-    Repair(RepairKind),
+    Repair(Proposal),
 }
 
 /// A node of the ring.
@@ -201,11 +238,13 @@ pub struct Chord {
     random: StdRng,
     now: Duration,
     phase: Phase,
-    wants_to_leave: bool,
+    voter: Voter,
+    /// Identifies the ring; the node that creates it chooses the number.
+    ring: Option<u64>,
     predecessor: Option<Peer>,
     /// The candidate that replaces the predecessor if that turns out to be dead.
     next_predecessor: Option<Peer>,
-    /// The successor list: at most r nodes, in ring order; empty when the node is alone.
+    /// The successor list, in ring order; empty when the node is alone.
     successors: Vec<Peer>,
     fingers: FingerTable,
     detector: FailureDetector,
@@ -220,21 +259,22 @@ pub struct Chord {
     /// Saves and removes that wait for their replicas.
     writes: BTreeMap<(Id, Key), Write>,
     recent_writes: RecentWrites,
-    repairs: BTreeMap<(Id, RepairKind), Repair>,
-    /// The nodes that replicate their keys to this one.
-    primaries: BTreeMap<Id, Primary>,
+    /// The number of saves and removes that this node has executed.
+    counter: u64,
+    repairs: BTreeMap<Id, Repair>,
     /// The successor that has accepted this node as its predecessor.
     accepted_by: Option<Id>,
-    /// The successors whose replicas have been compared since this node's interval last grew.
-    synced: BTreeSet<Id>,
-    /// The interval that this node serves.
-    ready: Option<Interval>,
+    votes: Votes,
+    term: Option<Term>,
+    /// How many more elections it may start in this maintenance round.
+    elections_left: u32,
+    /// Voters that the operator has given up.
+    forgotten: BTreeSet<Voter>,
     /// Successors that are full.
     full: BTreeSet<Id>,
     member_count: member_count::State,
     /// The number of maintenance rounds so far.
     ticks: u64,
-    last_tick: Duration,
     totals: Totals,
 }
 
@@ -247,14 +287,15 @@ impl Chord {
     pub fn new(config: Config, contacts: Vec<Peer>, mut random: StdRng) -> Self {
         let id_space = IdSpace::new(config.bits);
         assert!(id_space.contains(config.me.id), "node {} is outside the id space", config.me.id);
-        assert!((1..=REPLICAS_LIMIT).contains(&config.replicas), "1 to {REPLICAS_LIMIT} replicas");
+        assert!((2..=REPLICAS_LIMIT).contains(&config.replicas), "2 to {REPLICAS_LIMIT} replicas");
         let contacts = contacts.into_iter().filter(|peer| peer.id != config.me.id).collect();
         let last_request_id = random.random();
         Self {
             id_space,
             now: Duration::ZERO,
             phase: Phase::Joining(Joining::default()),
-            wants_to_leave: false,
+            voter: Voter { peer: config.me.clone(), incarnation: random.random() },
+            ring: None,
             predecessor: None,
             next_predecessor: None,
             successors: Vec::new(),
@@ -269,14 +310,15 @@ impl Chord {
             writes: BTreeMap::new(),
             recent_writes: RecentWrites::default(),
             repairs: BTreeMap::new(),
-            primaries: BTreeMap::new(),
+            counter: 0,
             accepted_by: None,
-            synced: BTreeSet::new(),
-            ready: None,
+            votes: Votes::new(id_space),
+            term: None,
+            elections_left: ELECTIONS_LIMIT,
+            forgotten: BTreeSet::new(),
             full: BTreeSet::new(),
             member_count: member_count::State::default(),
             ticks: 0,
-            last_tick: Duration::ZERO,
             totals: Totals::default(),
             config,
             random,
@@ -309,12 +351,12 @@ impl Chord {
     }
 
     pub(crate) fn is_leaving(&self) -> bool {
-        matches!(self.phase, Phase::Leaving(_) | Phase::Left)
+        matches!(self.phase, Phase::Leaving { .. } | Phase::Left)
     }
 
     /// The interval that the node serves, if it is ready.
     pub fn ready(&self) -> Option<Interval> {
-        self.ready
+        self.leased_term().map(|term| term.interval).filter(|it| Some(*it) == self.own_interval())
     }
 
     /// The value of a key in this node's store, as an owner or as a replica.
@@ -342,7 +384,8 @@ impl Chord {
     }
 
     fn send(&self, to: &Peer, body: Body, out: &mut Outbox<Self>) {
-        let message = Message { from: self.config.me.clone(), to: to.clone(), body };
+        let ring = self.ring.filter(|_| !matches!(self.phase, Phase::Joining(_)));
+        let message = Message { from: self.config.me.clone(), to: to.clone(), ring, body };
         out.send(to.node(), message);
     }
 
@@ -397,10 +440,15 @@ impl Chord {
     }
 
     fn on_message(&mut self, message: Message, out: &mut Outbox<Self>) {
-        let Message { from, to, body } = message;
+        let Message { from, to, ring, body } = message;
         if to != self.config.me || from.id == self.config.me.id || matches!(self.phase, Phase::Left)
         {
             return self.totals.ignored += 1;
+        }
+        match (&self.phase, ring) {
+            (Phase::Joining(_), Some(ring)) => self.on_ring_seen(&from, ring),
+            (_, Some(_)) if ring != self.ring => return self.totals.ignored += 1,
+            (_, _) => (),
         }
         self.mark_alive(&from, out);
         match body {
@@ -431,30 +479,31 @@ impl Chord {
                 self.rectify(from, out);
                 PeerResponse::Info(self.node_info())
             }
-            PeerRequest::PrepareLeave(successors) => {
-                if self.is_leaving() {
-                    self.skip_leaving(from, &successors, out);
-                } else if self.predecessor.is_none() {
-                    // The sender remains the predecessor until it has left.
-                    self.rectify(from, out);
-                }
-                PeerResponse::Info(self.node_info())
-            }
             PeerRequest::Leave { predecessor, successors } => {
-                self.on_leave(from, predecessor, successors, out);
+                self.on_leave(from, predecessor, &successors, out);
                 PeerResponse::Info(self.node_info())
             }
             PeerRequest::NextHop { id, excluded, .. } => {
                 PeerResponse::NextHop(self.next_hop(id, &excluded))
             }
-            PeerRequest::Replicate(items) => PeerResponse::Replicated(self.on_replicate(items)),
-            PeerRequest::Compare { interval, fingerprint } => {
-                PeerResponse::Compared(self.on_compare(from, interval, fingerprint))
+            PeerRequest::Vote { interval, proposal, step } => {
+                let vote = self.vote(interval, proposal, step);
+                self.end_superseded_term(out);
+                PeerResponse::Voted(vote)
             }
-            PeerRequest::Reconcile(page) => self.on_reconcile(from, &page),
-            PeerRequest::Execute { write, operation } => {
+            PeerRequest::GetAssignments(interval) => {
+                // During an election, the old assignment would make a new replica delete its items.
+                let known = self.leased_term().map(|_| self.votes.known(interval));
+                PeerResponse::Assignments(known.unwrap_or_default())
+            }
+            PeerRequest::Replicate(proposal, items) => self.on_replicate(proposal, items),
+            PeerRequest::Compare { proposal, interval, fingerprint } => {
+                self.on_compare(proposal, interval, fingerprint)
+            }
+            PeerRequest::Reconcile(proposal, page) => self.on_reconcile(proposal, &page),
+            PeerRequest::Execute { attempt, operation } => {
                 let caller = Caller::Peer(from.clone(), request_id);
-                return self.serve(caller, write, operation, out);
+                return self.serve(caller, attempt, operation, out);
             }
         };
         self.respond(from, request_id, response, out);
@@ -472,7 +521,7 @@ impl Chord {
         if !self.pending.get(&request_id).is_some_and(matches) {
             // The response is late, a duplicate, or of the wrong kind. In the last case the request
             // times out.
-            self.on_late_response(&response);
+            self.on_late_response(request_id);
             return self.totals.ignored += 1;
         }
         let Some(PendingRpc { purpose, since, .. }) = self.pending.remove(&request_id) else {
@@ -486,21 +535,20 @@ impl Chord {
             (Purpose::Lookup(lookup), PeerResponse::Executed(outcome)) => {
                 self.on_executed(lookup, self.now.saturating_sub(since), outcome, out);
             }
-            (Purpose::Replicate(item_key, version), PeerResponse::Replicated(acknowledged)) => {
-                self.on_replicated(from, item_key, version, acknowledged, out);
+            (Purpose::Replicate(item_key, version), PeerResponse::Replicated) => {
+                self.on_replicated(from, item_key, version, out);
             }
-            (Purpose::Repair(kind), response) => self.on_repair(from, kind, response, out),
-            (purpose, PeerResponse::Info(info)) => {
-                self.on_node_info(from, &purpose, info, out);
+            (Purpose::Vote(poll), PeerResponse::Voted(vote)) => {
+                self.on_vote(from, &poll, since, vote, out);
             }
-            (
-                _,
-                PeerResponse::NextHop(_)
-                | PeerResponse::Executed(_)
-                | PeerResponse::Replicated(_)
-                | PeerResponse::Compared(_)
-                | PeerResponse::Reconciled { .. },
-            ) => self.totals.ignored += 1,
+            (Purpose::Inquire, PeerResponse::Assignments(assignments)) => {
+                assignments.iter().for_each(|(part, assignment)| self.learn(*part, assignment));
+                self.end_superseded_term(out);
+            }
+            (Purpose::Repair(proposal), response) => self.on_repair(from, proposal, response, out),
+            (purpose, PeerResponse::Info(info)) => self.on_node_info(from, &purpose, info, out),
+            // After a `WrongProposal`, the next renewal of the lease ends the term.
+            (_, _) => self.totals.ignored += 1,
         }
     }
 
@@ -511,15 +559,15 @@ impl Chord {
                 .lookups
                 .get(request_id)
                 .is_some_and(|lookup| matches!(lookup.goal, Goal::Execute(..))),
-            (Purpose::Replicate(..), response) => matches!(response, PeerResponse::Replicated(_)),
-            (Purpose::Repair(_), response) => {
-                matches!(
-                    response,
-                    PeerResponse::Compared(_)
-                        | PeerResponse::Reconciled { .. }
-                        | PeerResponse::Replicated(_)
-                )
-            }
+            (Purpose::Replicate(..) | Purpose::Repair(_), response) => matches!(
+                response,
+                PeerResponse::Compared(_)
+                    | PeerResponse::Reconciled { .. }
+                    | PeerResponse::Replicated
+                    | PeerResponse::WrongProposal
+            ),
+            (Purpose::Vote(_), response) => matches!(response, PeerResponse::Voted(_)),
+            (Purpose::Inquire, response) => matches!(response, PeerResponse::Assignments(_)),
             (purpose, PeerResponse::Info(_)) => !matches!(purpose, Purpose::Lookup(_)),
             (_, _) => false,
         }
@@ -535,25 +583,30 @@ impl Chord {
         if info.member {
             self.detector.remove_left(from.id);
         }
-        match info.has_space {
-            true => self.full.remove(&from.id),
-            false => self.full.insert(from.id),
-        };
+        if info.leaving {
+            self.on_leave(from, info.predecessor.clone(), &info.successors, out);
+        }
+        self.note_space(from, &info);
         match purpose {
             Purpose::Notify => self.on_notify_response(from, info, out),
             Purpose::Candidate => self.on_candidate(from, info, out),
             Purpose::Probe => self.on_probe_response(from, &info, out),
             Purpose::Join => self.on_successor_info(from, info, out),
-            // The successor began to leave after it had taken the keys.
-            Purpose::Leave if info.leaving && self.successors.first() == Some(from) => {
-                self.skip_leaving(from, &info.successors, out);
-            }
-            Purpose::Leave => self.on_leave_response(from, true, out),
+            Purpose::Contact => self.on_contact_info(from, &info),
             Purpose::Ping => (),
-            Purpose::Lookup(_) | Purpose::Replicate(..) | Purpose::Repair(_) => {
-                self.totals.ignored += 1
-            }
+            Purpose::Lookup(_)
+            | Purpose::Replicate(..)
+            | Purpose::Repair(_)
+            | Purpose::Vote(_)
+            | Purpose::Inquire => self.totals.ignored += 1,
         }
+    }
+
+    fn note_space(&mut self, peer: &Peer, info: &NodeInfo) {
+        match !info.has_space && self.successors.contains(peer) {
+            true => self.full.insert(peer.id),
+            false => self.full.remove(&peer.id),
+        };
     }
 
     /// The request timed out, or the link to the node broke.
@@ -562,12 +615,15 @@ impl Chord {
             return;
         };
         out.disarm(Timer::Rpc(request_id));
+        self.on_join_timeout(request_id);
         match purpose {
             Purpose::Lookup(lookup) => self.on_lookup_timeout(lookup, &peer, out),
-            Purpose::Repair(kind) => self.abandon(&peer, kind, out),
+            Purpose::Repair(proposal) => self.abandon(&peer, proposal, out),
+            Purpose::Vote(poll) => self.on_voter_timeout(&peer, poll.proposal(), out),
             Purpose::Join => self.try_next_contact(),
-            Purpose::Leave => self.on_leave_response(&peer, false, out),
             Purpose::Notify
+            | Purpose::Contact
+            | Purpose::Inquire
             | Purpose::Candidate
             | Purpose::Ping
             | Purpose::Probe
@@ -584,26 +640,26 @@ impl Chord {
             Request::SetContacts(peers) => self.set_contacts(peers),
             Request::WrongPeer(peer) => self.on_wrong_peer(&peer, out),
             Request::Leave => self.leave(out),
+            Request::Forget(ids) => self.forget(&ids, out),
         }
     }
 
     /// One round of maintenance. It also resends whatever a lost message left undone.
     fn tick(&mut self, out: &mut Outbox<Self>) {
         self.ticks += 1;
-        self.last_tick = self.now;
-        self.store.expire(self.now);
         self.detector.expire(self.now);
         match self.phase {
             Phase::Left => return,
             Phase::Joining(_) => self.join(out),
-            Phase::Member | Phase::Leaving(_) => {
+            Phase::Member | Phase::Leaving { .. } => {
                 self.stabilize(out);
                 self.fix_fingers(out);
                 self.resend_writes(out);
-                self.compare_replicas(out);
+                self.repeat_stage(out);
+                self.release_intervals(out);
                 self.count_members(out);
-                if self.wants_to_leave {
-                    self.leave(out);
+                if let Phase::Leaving { has_announced, .. } = &mut self.phase {
+                    *has_announced = false;
                 }
             }
         }
@@ -623,7 +679,6 @@ impl Protocol for Chord {
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         self.now = now;
-        self.detect_suspension();
         match input {
             Input::Start | Input::Timeout(Timer::Stabilize) => self.tick(out),
             Input::Message(_, message) => self.on_message(message, out),
@@ -633,24 +688,33 @@ impl Protocol for Chord {
             Input::Timeout(Timer::Retry(lookup)) => self.start_attempt(lookup, out),
             Input::Request(request) => self.on_request(request, out),
         }
+        self.maintain_term(out);
+        self.hand_over(out);
     }
 
     fn view(&self) -> View {
         let own = self.own_interval();
         let keys = own.map_or(0, |own| self.store.values(own));
+        let awaited = self.awaited().into_iter().map(|voter| voter.peer).collect::<BTreeSet<_>>();
         View {
             node: self.config.me.clone(),
+            incarnation: self.voter.incarnation,
+            stabilize_ms: self.config.stabilize_interval.as_millis(),
             bits: self.config.bits,
             phase: match self.phase {
                 Phase::Joining(_) => "joining",
                 Phase::Member => "member",
-                Phase::Leaving(_) => "leaving",
+                Phase::Leaving { .. } => "leaving",
                 Phase::Left => "left",
             },
             predecessor: self.predecessor.clone(),
             successors: self.successors.clone(),
             fingers: self.fingers.runs(),
-            ready: self.ready,
+            ready: self.ready(),
+            term: self.leased_term().map_or(0, |term| term.proposal.term),
+            group: self.leased_term().map(|term| term.group.voters.clone()).unwrap_or_default(),
+            group_size: self.config.group_size(),
+            awaited: awaited.into_iter().collect(),
             keys,
             replica_keys: self.store.all_values() - keys,
             bytes: self.store.bytes(),

@@ -5,6 +5,9 @@
 //! queried for another route. A recursive lookup is forwarded from node to node. If its result does
 //! not arrive in time, it is retried iteratively. Lookups for local callers are repeated, with a
 //! backoff, until their deadline.
+//!
+//! A save or remove first locates the responsible node, and is then sent to it together with that
+//! node's time. So a retry or a delayed message cannot take effect a second time.
 
 use std::time::Duration;
 
@@ -12,8 +15,9 @@ use protocol::{Outbox, RequestId, Trace};
 
 use crate::replication::Caller;
 use crate::{
-    Action, Body, Chord, Hop, Id, Interval, Mode, Notification, Operation, OperationError,
-    OperationResult, Outcome, Peer, PeerRequest, Purpose, Reason, Rejection, Route, Timer, WriteId,
+    Action, Attempt, Body, Chord, Hop, Id, Interval, Mode, Notification, Operation, OperationError,
+    OperationResult, Outcome, Peer, PeerRequest, Purpose, Reason, Rejection, Route, Timer,
+    Timestamp, WriteId,
 };
 use crate::{EXCLUDED_LIMIT, HOPS_LIMIT};
 
@@ -34,8 +38,10 @@ pub(crate) struct Lookup {
     excluded: Vec<Id>,
     started_at: Duration,
     attempts: u32,
-    /// The number of saves or removes that were sent and whose outcome is unknown.
-    unresolved_writes: u32,
+    /// How often a save or remove was sent and may have taken effect.
+    writes_sent: u32,
+    /// The time of the responsible node before the first of these.
+    since: Option<Timestamp>,
     reason: OperationError,
 }
 
@@ -48,8 +54,8 @@ pub(crate) enum Goal {
     /// Finds a successor in a separate ring.
     StrongStabilize,
     Finger(u32),
-    /// Finds the owner of a key for which this node is not responsible.
-    Misplaced,
+    /// Finds the node that knows the group of this interval.
+    Inquire(Interval),
 }
 
 impl Chord {
@@ -64,7 +70,7 @@ impl Chord {
         let error = match self.callers.contains_key(&caller) {
             true => Some(OperationError::Busy),
             false if self.is_leaving() => Some(OperationError::NotReady),
-            false if self.config.max_lookups <= self.lookups.len() => Some(OperationError::Busy),
+            false if self.config.max_lookups <= self.callers.len() => Some(OperationError::Busy),
             false if !self.id_space.contains(operation.id) => Some(OperationError::LookupFailed),
             false => None,
         };
@@ -90,12 +96,6 @@ impl Chord {
         self.start_attempt(request_id, out);
     }
 
-    /// Looks up the owner of a key for which this node is not responsible.
-    pub(crate) fn find_owner(&mut self, target: Id, out: &mut Outbox<Self>) {
-        let request_id = self.begin(target, Goal::Misplaced, None, Mode::Iterative);
-        self.start_attempt(request_id, out);
-    }
-
     fn begin(&mut self, target: Id, goal: Goal, through: Option<Peer>, mode: Mode) -> RequestId {
         let request_id = self.request_id();
         let lookup = Lookup {
@@ -108,7 +108,8 @@ impl Chord {
             excluded: Vec::new(),
             started_at: self.now,
             attempts: 0,
-            unresolved_writes: 0,
+            writes_sent: 0,
+            since: None,
             reason: OperationError::NotReady,
         };
         self.lookups.insert(request_id, lookup);
@@ -123,7 +124,7 @@ impl Chord {
         match (&lookup.goal, &lookup.through) {
             // The node looks for its successor, so the result must not be the node itself.
             (Goal::Join | Goal::StrongStabilize, _) => lookup.excluded.push(self.config.me.id),
-            (Goal::Execute(..) | Goal::Finger(_) | Goal::Misplaced, _) => (),
+            (Goal::Execute(..) | Goal::Finger(_) | Goal::Inquire(_), _) => (),
         }
         let (target, excluded) = (lookup.target, lookup.excluded.clone());
         let next = match lookup.through.clone() {
@@ -195,8 +196,7 @@ impl Chord {
         lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: false });
         match (&lookup.goal, lookup.mode) {
             (Goal::Execute(_, operation), Mode::Recursive) if is_first_hop => {
-                lookup.unresolved_writes += u32::from(operation.is_write());
-                let (operation, mut path) = (operation.clone(), lookup.path.clone());
+                let (operation, mut path) = (operation.first_step(), lookup.path.clone());
                 if let Some(hop) = path.last_mut() {
                     hop.responded = true;
                 }
@@ -225,23 +225,49 @@ impl Chord {
     ) {
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let operation = match &lookup.goal {
-            Goal::Execute(_, operation) => operation.clone(),
-            Goal::Join | Goal::StrongStabilize | Goal::Finger(_) | Goal::Misplaced => {
+            Goal::Execute(_, operation) => operation.first_step(),
+            Goal::Join | Goal::StrongStabilize | Goal::Finger(_) | Goal::Inquire(_) => {
                 return self.finish_internal(request_id, Some(peer.clone()), out);
             }
         };
-        let write = WriteId { origin: self.config.me.id, request_id };
-        if *peer == self.config.me {
-            return self.serve(Caller::Own(request_id), write, operation, out);
+        let is_me = *peer == self.config.me;
+        if !is_me || lookup.path.last().is_some_and(|hop| hop.peer != *peer) {
+            lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: is_me });
         }
-        lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: false });
-        lookup.unresolved_writes += u32::from(operation.is_write());
-        self.send_request(
-            peer,
-            PeerRequest::Execute { write, operation },
-            Purpose::Lookup(request_id),
-            out,
-        );
+        self.execute_at(peer, request_id, None, operation, out);
+    }
+
+    fn execute_at(
+        &mut self,
+        peer: &Peer,
+        request_id: RequestId,
+        attempt: Option<Attempt>,
+        operation: Operation,
+        out: &mut Outbox<Self>,
+    ) {
+        if *peer == self.config.me {
+            return self.serve(Caller::Own(request_id), attempt, operation, out);
+        }
+        let request = PeerRequest::Execute { attempt, operation };
+        self.send_request(peer, request, Purpose::Lookup(request_id), out);
+    }
+
+    /// The responsible node has responded with its time, so a save or remove is now sent to it.
+    fn on_located(&mut self, request_id: RequestId, time: Timestamp, out: &mut Outbox<Self>) {
+        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
+        let operation = match &lookup.goal {
+            Goal::Execute(_, operation) if operation.is_write() => operation.clone(),
+            Goal::Execute(..)
+            | Goal::Join
+            | Goal::StrongStabilize
+            | Goal::Finger(_)
+            | Goal::Inquire(_) => return self.finish(request_id, Outcome::Located(time), out),
+        };
+        let owner = lookup.path.last().map_or(&self.config.me, |hop| &hop.peer).clone();
+        let write = WriteId { origin: self.config.me.id, request_id };
+        let attempt = Attempt { write, since: *lookup.since.get_or_insert(time) };
+        lookup.writes_sent += 1;
+        self.execute_at(&owner, request_id, Some(attempt), operation, out);
     }
 
     fn finish_internal(
@@ -258,8 +284,11 @@ impl Chord {
                 other.into_iter().for_each(|peer| self.on_separate_ring(peer, out))
             }
             Goal::Finger(index) => self.on_finger(index, found.as_ref()),
-            Goal::Misplaced => {
-                other.into_iter().for_each(|peer| self.offer(peer, lookup.target, out))
+            Goal::Inquire(interval) => {
+                if let Some(peer) = other {
+                    let request = PeerRequest::GetAssignments(interval);
+                    self.send_request(peer, request, Purpose::Inquire, out);
+                }
             }
             Goal::Execute(..) => (),
         }
@@ -278,9 +307,6 @@ impl Chord {
         hop.latency = Some(latency);
         hop.responded = true;
         let Some((peer, reason)) = next else {
-            if let Goal::Join = lookup.goal {
-                self.on_joining_contact(from.id);
-            }
             return self.reroute(request_id, from, out);
         };
         // Every hop must be closer to the id, so that the lookup terminates.
@@ -367,7 +393,6 @@ impl Chord {
         {
             hop.responded = true;
             hop.latency = Some(latency);
-            lookup.unresolved_writes = lookup.unresolved_writes.saturating_sub(1);
         }
         self.on_outcome(request_id, outcome, out);
     }
@@ -382,14 +407,13 @@ impl Chord {
         let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
         let current = lookup.expected.take();
         let late = current.is_none_or(|expected| !self.pending.contains_key(&expected));
-        // After the timeout, a rejection is ignored, but the result of an execution is used.
+        // After the timeout, the retry is in progress. Only a final result is still used.
         if path.first().is_none_or(|hop| hop.peer != self.config.me)
-            || (late && matches!(outcome, Outcome::Rejected(_)))
+            || (late && matches!(outcome, Outcome::Rejected(_) | Outcome::Located(_)))
         {
             return self.totals.ignored += 1;
         }
         lookup.path = path;
-        lookup.unresolved_writes -= u32::from(!late && lookup.unresolved_writes > 0);
         if let Some(expected) = current {
             self.pending.remove(&expected);
             out.disarm(Timer::Rpc(expected));
@@ -425,10 +449,26 @@ impl Chord {
                 lookup.reason = OperationError::NotReady;
                 self.retry_later(request_id, out);
             }
-            Outcome::Rejected(Rejection::Busy) => self.fail(request_id, OperationError::Busy, out),
-            Outcome::Rejected(Rejection::Full) => self.fail(request_id, OperationError::Full, out),
-            Outcome::Located
-            | Outcome::Found(_)
+            Outcome::Rejected(Rejection::NoQuorum) => {
+                lookup.reason = OperationError::NoQuorum;
+                self.retry_later(request_id, out);
+            }
+            // The only attempt had no effect, so the write can begin again.
+            Outcome::Rejected(Rejection::Outdated) if lookup.writes_sent == 1 => {
+                (lookup.writes_sent, lookup.since) = (0, None);
+                self.retry_later(request_id, out);
+            }
+            Outcome::Rejected(Rejection::Outdated) => {
+                self.fail(request_id, OperationError::Unknown, out);
+            }
+            Outcome::Rejected(reason @ (Rejection::Busy | Rejection::Full)) => {
+                lookup.writes_sent = lookup.writes_sent.saturating_sub(1);
+                let is_full = reason == Rejection::Full;
+                let error = if is_full { OperationError::Full } else { OperationError::Busy };
+                self.fail(request_id, error, out);
+            }
+            Outcome::Located(time) => self.on_located(request_id, time, out),
+            Outcome::Found(_)
             | Outcome::Missing
             | Outcome::Saved
             | Outcome::Exists
@@ -445,15 +485,13 @@ impl Chord {
         self.totals.lookup_time += self.now.saturating_sub(lookup.started_at);
         let completed = OperationResult { outcome, owner, path: lookup.path };
         out.notify(Notification::Completed(caller, Ok(completed)));
-        self.hand_over(out);
     }
 
     fn fail(&mut self, request_id: RequestId, error: OperationError, out: &mut Outbox<Self>) {
         let Some((caller, lookup)) = self.end(request_id, out) else { return };
         self.totals.failed += 1;
-        let error = if lookup.unresolved_writes == 0 { error } else { OperationError::Unknown };
+        let error = if lookup.writes_sent == 0 { error } else { OperationError::Unknown };
         out.notify(Notification::Completed(caller, Err(error)));
-        self.hand_over(out);
     }
 
     fn end(
@@ -471,17 +509,14 @@ impl Chord {
 
     pub(crate) fn on_deadline(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
         let Some(request_id) = self.callers.get(&caller).copied() else { return };
-        let (is_replicating, member) = (self.has_pending_write(request_id), self.is_member());
-        let Some(lookup) = self.lookups.get_mut(&request_id) else { return };
-        lookup.unresolved_writes += u32::from(is_replicating);
-        let error = if member { lookup.reason } else { OperationError::NotReady };
+        let Some(lookup) = self.lookups.get(&request_id) else { return };
+        let error = if self.is_member() { lookup.reason } else { OperationError::NotReady };
         self.fail(request_id, error, out);
     }
 
     pub(crate) fn cancel(&mut self, caller: RequestId, out: &mut Outbox<Self>) {
         if let Some(request_id) = self.callers.get(&caller).copied() {
             self.end(request_id, out);
-            self.hand_over(out);
         }
     }
 
@@ -500,15 +535,20 @@ impl Chord {
                 self.send(&peer, Body::Route(Route { path, last, ..route }), out);
             }
             Some(_) | None => {
-                let write = WriteId { origin: route.origin.id, request_id: route.request_id };
                 let caller = Caller::Route(route.origin, route.request_id, route.path);
-                self.serve(caller, write, route.operation, out);
+                self.serve(caller, None, route.operation, out);
             }
         }
     }
 }
 
 impl Operation {
+    /// The operation that a lookup carries: a save or remove only locates the responsible node.
+    fn first_step(&self) -> Self {
+        let action = if self.is_write() { Action::Locate } else { self.action.clone() };
+        Self { action, key: self.key.clone(), ..*self }
+    }
+
     pub(crate) fn is_write(&self) -> bool {
         match self.action {
             Action::Locate | Action::Find | Action::List { .. } => false,
@@ -521,7 +561,7 @@ impl Lookup {
     fn next_hop_request(&self) -> PeerRequest {
         let trace = match &self.goal {
             Goal::Execute(_, operation) => operation.trace,
-            Goal::Join | Goal::StrongStabilize | Goal::Finger(_) | Goal::Misplaced => {
+            Goal::Join | Goal::StrongStabilize | Goal::Finger(_) | Goal::Inquire(_) => {
                 Trace::default()
             }
         };

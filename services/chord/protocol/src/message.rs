@@ -2,11 +2,15 @@
 //! count.
 
 use std::fmt::{self, Debug};
+use std::time::Duration;
 
 use protocol::{RequestId, Trace};
 use serde::{Deserialize, Serialize};
 
-use crate::{Hop, Id, Interval, Item, Key, Operation, Outcome, Peer, Reason, Version, WriteId};
+use crate::{
+    Assignment, Attempt, Group, Hop, Id, Interval, Item, Key, Operation, Outcome, Peer, Proposal,
+    Reason, Version,
+};
 
 /// A request from one node to another.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,9 +19,6 @@ pub enum PeerRequest {
     GetInfo,
     /// The sender may be the receiver's predecessor (the paper's `notify`, Zave's `rectify`).
     Notify,
-    /// The sender is leaving and has these successors. The response shows whether the receiver can
-    /// take its keys.
-    PrepareLeave(Vec<Peer>),
     /// Requests the next node towards an id: one step of an iterative `find_successor`.
     NextHop {
         /// The id.
@@ -29,22 +30,35 @@ pub enum PeerRequest {
     },
     /// Executes an operation if the receiver is responsible.
     Execute {
-        /// Identifies the write, if it is one.
-        write: WriteId,
+        /// Required for a save or remove.
+        attempt: Option<Attempt>,
         /// The operation.
         operation: Operation,
     },
-    /// Stores these items.
-    Replicate(Vec<Item>),
+    /// One step of an election.
+    Vote {
+        /// The interval of the candidate.
+        interval: Interval,
+        /// The election.
+        proposal: Proposal,
+        /// The step.
+        step: Step,
+    },
+    /// Requests the assignments that the receiver knows for an interval.
+    GetAssignments(Interval),
+    /// Stores these items, under the proposal of the sender.
+    Replicate(Proposal, Vec<Item>),
     /// Compares the items of sender and receiver.
     Compare {
+        /// The proposal of the sender.
+        proposal: Proposal,
         /// The interval to compare.
         interval: Interval,
         /// The fingerprint of the sender's items.
         fingerprint: Fingerprint,
     },
     /// Lists the sender's items in this page, and requests the differences.
-    Reconcile(Page),
+    Reconcile(Proposal, Page),
     /// The sender is leaving.
     Leave {
         /// The node before it.
@@ -60,14 +74,20 @@ impl Debug for PeerRequest {
         match self {
             Self::GetInfo => f.write_str("GetInfo"),
             Self::Notify => f.write_str("Notify"),
-            Self::PrepareLeave(successors) => write!(f, "PrepareLeave({successors:?})"),
             Self::NextHop { id, excluded, trace: _ } => write!(f, "NextHop({id:?}, {excluded:?})"),
-            Self::Execute { write, operation } => write!(f, "Execute({write:?}, {operation:?})"),
-            Self::Replicate(items) => write!(f, "Replicate({items:?})"),
-            Self::Compare { interval, fingerprint } => {
-                write!(f, "Compare({interval:?}, {fingerprint:?})")
+            Self::Execute { attempt: None, operation } => write!(f, "Execute({operation:?})"),
+            Self::Execute { attempt: Some(Attempt { write, since }), operation } => {
+                write!(f, "Execute({operation:?}, {write:?} since {since:?})")
             }
-            Self::Reconcile(page) => write!(f, "Reconcile({page:?})"),
+            Self::Vote { interval, proposal, step } => {
+                write!(f, "Vote({interval:?}, {proposal:?}, {step:?})")
+            }
+            Self::GetAssignments(interval) => write!(f, "GetAssignments({interval:?})"),
+            Self::Replicate(proposal, items) => write!(f, "Replicate({proposal:?}, {items:?})"),
+            Self::Compare { proposal, interval, fingerprint } => {
+                write!(f, "Compare({proposal:?}, {interval:?}, {fingerprint:?})")
+            }
+            Self::Reconcile(proposal, page) => write!(f, "Reconcile({proposal:?}, {page:?})"),
             Self::Leave { predecessor, successors } => {
                 write!(f, "Leave({predecessor:?}, {successors:?})")
             }
@@ -75,18 +95,62 @@ impl Debug for PeerRequest {
     }
 }
 
+/// A step of an election.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// Requests the promise to reject all lower proposals.
+    Prepare,
+    /// Deletes the items in these parts of the interval.
+    Discard(Vec<Interval>),
+    /// Records the old groups together with the new one.
+    Accept(Vec<(Interval, Assignment)>),
+    /// Records the new group, and grants a lease.
+    Commit {
+        /// The new group.
+        group: Group,
+        /// How long no other node may serve the interval.
+        lease: Duration,
+        /// The whole group has the writes below this counter, so their tombstones may expire.
+        replicated: u64,
+    },
+}
+
+/// The response to a step of an election.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vote {
+    /// Whether the proposal is the one that the node has promised.
+    pub is_granted: bool,
+    /// The incarnation of the node.
+    pub incarnation: u64,
+    /// The highest term that it has seen.
+    pub highest_term: u64,
+    /// For [`Step::Prepare`]: the assignments that it knows.
+    pub assignments: Vec<(Interval, Assignment)>,
+    /// The remaining time of the last lease that it has granted in the interval.
+    pub lease: Duration,
+    /// For [`Step::Commit`]: the fingerprint of its items in the interval.
+    pub fingerprint: Option<Fingerprint>,
+    /// Its state.
+    pub info: NodeInfo,
+}
+
 /// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerResponse {
-    /// To `GetInfo`, `Notify`, `PrepareLeave` and `Leave`. Describes the state after the request
-    /// took effect.
+    /// To `GetInfo`, `Notify` and `Leave`. Describes the state after the request took effect.
     Info(NodeInfo),
     /// To `NextHop`; `None` when the node is not a member or knows no next node.
     NextHop(Option<(Peer, Reason)>),
     /// To `Execute`.
     Executed(Outcome),
-    /// To `Replicate`: whether there was space for all items.
-    Replicated(bool),
+    /// To `Vote`.
+    Voted(Vote),
+    /// To `GetAssignments`.
+    Assignments(Vec<(Interval, Assignment)>),
+    /// To `Replicate`, `Compare` and `Reconcile`: the node has not promised this proposal.
+    WrongProposal,
+    /// To `Replicate`: the items are stored.
+    Replicated,
     /// To `Compare`: `None` if the items are the same, otherwise the fingerprint of every bucket of
     /// the interval that has items.
     Compared(Option<Vec<(u32, Fingerprint)>>),
@@ -138,8 +202,6 @@ pub struct Page {
     pub up_to: Option<(Id, Key)>,
     /// The versions of the keys.
     pub versions: Vec<(Id, Key, Version)>,
-    /// Whether the sender only offers its items, and wants none back.
-    pub offer: bool,
 }
 
 /// A message from one node to another.
@@ -149,6 +211,9 @@ pub struct Message {
     pub from: Peer,
     /// The receiver.
     pub to: Peer,
+    /// Identifies the ring of the sender; `None` while it joins. Rings that were created separately
+    /// ignore each other, because their terms are not comparable.
+    pub ring: Option<u64>,
     /// The content.
     pub body: Body,
 }
@@ -217,7 +282,7 @@ pub struct Route {
     pub origin: Peer,
     /// The request id that the origin chose.
     pub request_id: RequestId,
-    /// The operation for the responsible node.
+    /// The operation for the responsible node; never a save or remove.
     pub operation: Operation,
     /// Whether the previous node considers the receiver responsible.
     pub last: bool,

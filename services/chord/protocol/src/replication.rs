@@ -1,23 +1,23 @@
 //! Operations at the responsible node: find, save, remove, and replicate to the successors before
 //! the response.
 //!
-//! Writes of one key are serialised, and reads wait for the write in progress, so that no caller
-//! sees a value that may still be lost.
+//! A write is acknowledged when a quorum of the group has it. A read needs no other node, because
+//! no other node serves the key during the lease. Writes of one key are serialised, and reads wait
+//! for the write in progress, so that no caller sees a value that may still be lost.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use protocol::{Outbox, RequestId};
 
+use crate::election::Stage;
 use crate::{
-    Action, Body, Chord, Content, Hop, Id, Item, Key, Listing, Operation, Outcome, PAGE_KEYS, Peer,
-    PeerRequest, PeerResponse, Purpose, Rejection, Version, WriteId,
+    Action, Attempt, Body, Chord, Content, Hop, Id, Item, Key, Listing, Operation, Outcome,
+    PAGE_KEYS, Peer, PeerRequest, PeerResponse, Proposal, Purpose, Rejection, Timestamp, Version,
+    WriteId,
 };
 
 const WAITING_LIMIT: usize = 256;
-/// Replicas are accepted up to this multiple of the size limit, because the responsible node has
-/// already applied its own limit.
-const REPLICA_LIMIT_FACTOR: u64 = 2;
 /// The number of writes that a node remembers, to detect retries.
 const RECENT_WRITES: usize = 4096;
 
@@ -35,19 +35,23 @@ pub(crate) enum Caller {
 /// The last writes of this node. The retry of an earlier write must not undo a later one.
 #[derive(Debug, Default)]
 pub(crate) struct RecentWrites {
-    all: BTreeSet<WriteId>,
-    oldest_first: VecDeque<WriteId>,
+    /// The results; `None` until a quorum has the write.
+    results: BTreeMap<WriteId, Option<Outcome>>,
+    oldest_first: VecDeque<Version>,
+    /// All writes from this counter on are remembered.
+    complete_since: u64,
 }
 
 impl RecentWrites {
-    fn add(&mut self, write: WriteId) {
+    fn add(&mut self, version: Version, result: Option<Outcome>) {
         if self.oldest_first.len() == RECENT_WRITES
             && let Some(oldest) = self.oldest_first.pop_front()
         {
-            self.all.remove(&oldest);
+            self.results.remove(&oldest.write);
+            self.complete_since = oldest.time.counter + 1;
         }
-        if self.all.insert(write) {
-            self.oldest_first.push_back(write);
+        if self.results.insert(version.write, result).is_none() {
+            self.oldest_first.push_back(version);
         }
     }
 }
@@ -61,36 +65,57 @@ pub(crate) struct Write {
     sent: BTreeMap<Id, Duration>,
     acknowledged: BTreeSet<Id>,
     /// Operations on the same key, to be executed afterwards.
-    waiting: Vec<(Caller, WriteId, Operation)>,
+    waiting: Vec<(Caller, Option<Attempt>, Operation)>,
 }
 
 impl Chord {
-    /// Executes an operation if this node is responsible and ready.
+    /// Executes an operation if this node is responsible and has a lease.
     pub(crate) fn serve(
         &mut self,
         caller: Caller,
-        write: WriteId,
+        attempt: Option<Attempt>,
         operation: Operation,
         out: &mut Outbox<Self>,
     ) {
-        let outcome = match self.rejection(&operation) {
-            Some(reason) => Outcome::Rejected(reason),
-            None => {
-                let item_key = (operation.id, operation.key.clone());
-                if let Some(in_progress) = self.writes.get_mut(&item_key)
-                    && operation.action != Action::Locate
-                {
-                    if in_progress.waiting.len() < WAITING_LIMIT {
-                        return in_progress.waiting.push((caller, write, operation));
+        if let Some(Some(result)) = attempt.and_then(|it| self.recent_writes.results.get(&it.write))
+        {
+            return self.reply(caller, result.clone(), out);
+        }
+        let time = match self.time_at(operation.id) {
+            Ok(time) => time,
+            Err(reason) => return self.reply(caller, Outcome::Rejected(reason), out),
+        };
+        if let Some(in_progress) = self.writes.get_mut(&(operation.id, operation.key.clone()))
+            && operation.action != Action::Locate
+        {
+            if in_progress.waiting.len() < WAITING_LIMIT {
+                return in_progress.waiting.push((caller, attempt, operation));
+            }
+            return self.reply(caller, Outcome::Rejected(Rejection::Busy), out);
+        }
+        let Operation { id, key, action, trace: _ } = operation;
+        self.totals.served += u64::from(action != Action::Locate);
+        let outcome = match (action, attempt) {
+            (Action::Locate, _) => Outcome::Located(time),
+            (Action::Find, _) => {
+                self.value(id, &key).cloned().map_or(Outcome::Missing, Outcome::Found)
+            }
+            (Action::List { prefix, limit }, _) => {
+                Outcome::Listed(self.list((id, key), &prefix, limit))
+            }
+            (_, None) => Outcome::Rejected(Rejection::Outdated),
+            (action, Some(attempt)) => {
+                let version = Version { time, write: attempt.write };
+                match self.execute(attempt, time, (id, &key), action) {
+                    (Some(content), outcome) => {
+                        let item = Item { id, key, version, content };
+                        return self.start_write(caller, item, outcome, out);
                     }
-                    Outcome::Rejected(Rejection::Busy)
-                } else {
-                    self.totals.served += 1;
-                    match self.execute(write, operation) {
-                        Execution::Done(outcome) => outcome,
-                        Execution::Replicate(item, outcome) => {
-                            return self.start_write(caller, item, outcome, out);
-                        }
+                    (None, outcome @ Outcome::Rejected(_)) => outcome,
+                    (None, outcome) => {
+                        self.counter += 1;
+                        self.recent_writes.add(version, Some(outcome.clone()));
+                        outcome
                     }
                 }
             }
@@ -98,51 +123,60 @@ impl Chord {
         self.reply(caller, outcome, out);
     }
 
-    /// Why the node must reject the operation, if it must.
-    fn rejection(&self, operation: &Operation) -> Option<Rejection> {
-        if !self.is_member() || !self.id_space.contains(operation.id) {
-            return Some(Rejection::NotReady);
+    /// The time of the next write if this node serves an id, or else why it does not.
+    fn time_at(&self, id: Id) -> Result<Timestamp, Rejection> {
+        if !self.is_member() || !self.id_space.contains(id) {
+            return Err(Rejection::NotReady);
         }
         match (self.own_interval(), &self.predecessor) {
-            (Some(own), _) if own.contains(operation.id, self.id_space) => (),
-            (_, Some(predecessor)) => return Some(Rejection::NotResponsible(predecessor.clone())),
-            (_, None) => return Some(Rejection::NotReady),
+            (Some(own), _) if own.contains(id, self.id_space) => (),
+            (_, Some(predecessor)) => return Err(Rejection::NotResponsible(predecessor.clone())),
+            (_, None) => return Err(Rejection::NotReady),
         }
-        self.ready.is_none().then_some(Rejection::NotReady)
+        match (self.leased_term(), self.term.as_ref().map(|term| term.stage)) {
+            (Some(term), _) if term.interval.contains(id, self.id_space) => {
+                Ok(Timestamp { term: term.proposal.term, counter: self.counter })
+            }
+            (None, Some(Stage::Prepare | Stage::Commit)) => Err(Rejection::NoQuorum),
+            (_, _) => Err(Rejection::NotReady),
+        }
     }
 
-    fn execute(&mut self, write: WriteId, operation: Operation) -> Execution {
-        let Operation { id, key, action, trace: _ } = operation;
-        let known = self.store.get(id, &key).map(|(version, value)| (version, value.cloned()));
-        // A retry gets the same result again.
-        let is_retry = known.as_ref().is_some_and(|(version, _)| version.write == write)
-            || self.recent_writes.all.contains(&write);
-        let counter = known.as_ref().map_or(0, |(version, _)| version.counter).saturating_add(1);
-        let value = known.and_then(|(_, value)| value);
-        let version = Version { counter, write };
-        let item = |content| Item { id, key: key.clone(), version, content };
-        match (action, value) {
-            (Action::Locate, _) => Execution::Done(Outcome::Located),
-            (Action::Find, Some(value)) => Execution::Done(Outcome::Found(value)),
-            (Action::Find, None) => Execution::Done(Outcome::Missing),
-            (Action::List { prefix, limit }, _) => {
-                Execution::Done(Outcome::Listed(self.list((id, key), &prefix, limit)))
+    /// Decides a save or remove. Returns the new content of the key if it changes, and the result.
+    fn execute(
+        &self,
+        Attempt { write, since }: Attempt,
+        now: Timestamp,
+        (id, key): (Id, &Key),
+        action: Action,
+    ) -> (Option<Content>, Outcome) {
+        let known = self.store.get(id, key);
+        if let Some((version, value)) = known {
+            if version.write == write {
+                return (None, if value.is_some() { Outcome::Saved } else { Outcome::Removed });
             }
-            (Action::Save(_) | Action::Overwrite(_), _) if is_retry => {
-                Execution::Done(Outcome::Saved)
+            // An earlier attempt may have taken effect before the last write. Only the node of that
+            // term knows.
+            let would_know =
+                since.term == now.term && self.recent_writes.complete_since <= since.counter;
+            if since <= version.time && !would_know {
+                let has_begun = self.recent_writes.results.contains_key(&write);
+                let reason = if has_begun { Rejection::NotReady } else { Rejection::Outdated };
+                return (None, Outcome::Rejected(reason));
             }
-            (Action::Remove, _) if is_retry => Execution::Done(Outcome::Removed),
-            (Action::Save(_), Some(_)) => Execution::Done(Outcome::Exists),
+        }
+        match (action, known.is_some_and(|(_, value)| value.is_some())) {
+            (Action::Save(_), true) => (None, Outcome::Exists),
             (Action::Save(_) | Action::Overwrite(_), _) if self.is_full() => {
-                Execution::Done(Outcome::Rejected(Rejection::Full))
+                (None, Outcome::Rejected(Rejection::Full))
             }
             (Action::Save(value) | Action::Overwrite(value), _) => {
-                Execution::Replicate(item(Content::Value(value)), Outcome::Saved)
+                (Some(Content::Value(value)), Outcome::Saved)
             }
-            (Action::Remove, Some(_)) => {
-                Execution::Replicate(item(Content::Tombstone(Duration::ZERO)), Outcome::Removed)
+            (Action::Remove, true) => (Some(Content::Tombstone(Duration::ZERO)), Outcome::Removed),
+            (Action::Remove | Action::Locate | Action::Find | Action::List { .. }, _) => {
+                (None, Outcome::Missing)
             }
-            (Action::Remove, None) => Execution::Done(Outcome::Missing),
         }
     }
 
@@ -171,7 +205,8 @@ impl Chord {
     ) {
         let item_key = (item.id, item.key.clone());
         let version = item.version;
-        self.recent_writes.add(version.write);
+        self.counter += 1;
+        self.recent_writes.add(version, None);
         self.store.merge(item, self.now, self.config.tombstone_ttl);
         let write = Write {
             version,
@@ -186,19 +221,22 @@ impl Chord {
         self.try_complete(&item_key, out);
     }
 
-    /// Sends a write to all successors that have not stored it, unless a request is still pending.
+    /// Sends a write to all replicas that have not stored it, unless a request is still pending.
     fn replicate(&mut self, item_key: &(Id, Key), out: &mut Outbox<Self>) {
         let Some(item) = self.store.item(item_key, self.now, self.config.tombstone_ttl) else {
             return;
         };
-        for peer in self.successors.clone() {
+        let Some(term) = &self.term else { return };
+        let proposal = term.proposal;
+        for peer in term.replicas.clone() {
             let Some(write) = self.writes.get_mut(item_key) else { return };
             let sent = write.sent.get(&peer.id);
             let is_pending = sent.is_some_and(|at| self.now < *at + self.config.rpc_timeout);
             if !is_pending && !write.acknowledged.contains(&peer.id) {
                 write.sent.insert(peer.id, self.now);
                 let purpose = Purpose::Replicate(item_key.clone(), write.version);
-                self.send_request(&peer, PeerRequest::Replicate(vec![item.clone()]), purpose, out);
+                let request = PeerRequest::Replicate(proposal, vec![item.clone()]);
+                self.send_request(&peer, request, purpose, out);
             }
         }
     }
@@ -208,12 +246,10 @@ impl Chord {
         from: &Peer,
         item_key: (Id, Key),
         version: Version,
-        acknowledged: bool,
         out: &mut Outbox<Self>,
     ) {
         if let Some(write) = self.writes.get_mut(&item_key)
             && write.version == version
-            && acknowledged
         {
             write.acknowledged.insert(from.id);
             self.try_complete(&item_key, out);
@@ -222,38 +258,48 @@ impl Chord {
 
     /// Finishes a write that has enough replicas, and executes the operations that waited for it.
     fn try_complete(&mut self, item_key: &(Id, Key), out: &mut Outbox<Self>) {
-        let needed = self.successors.len().min(self.config.replicas - 1);
-        let enough = |write: &Write| needed <= write.acknowledged.len();
+        let Some(quorum) = self.term.as_ref().map(|term| term.group.quorum()) else { return };
+        // This node has one copy.
+        let enough = |write: &Write| quorum <= write.acknowledged.len() + 1;
         if !self.writes.get(item_key).is_some_and(enough) {
             return;
         }
         let Some(write) = self.writes.remove(item_key) else { return };
+        self.recent_writes.results.entry(write.version.write).and_modify(|result| {
+            *result = Some(write.outcome.clone());
+        });
         self.reply(write.caller, write.outcome, out);
-        for (caller, id, operation) in write.waiting {
-            self.serve(caller, id, operation, out);
+        for (caller, attempt, operation) in write.waiting {
+            self.serve(caller, attempt, operation, out);
         }
-        self.hand_over(out);
     }
 
-    /// Resends pending writes, because the successors may have changed or a message may be lost.
+    /// Resends pending writes, because a message may be lost.
     pub(crate) fn resend_writes(&mut self, out: &mut Outbox<Self>) {
         for item_key in self.writes.keys().cloned().collect::<Vec<_>>() {
             self.replicate(&item_key, out);
-            self.try_complete(&item_key, out);
         }
     }
 
-    pub(crate) fn on_replicate(&mut self, items: Vec<Item>) -> bool {
-        let limit = self.config.bytes_limit.saturating_mul(REPLICA_LIMIT_FACTOR);
-        for item in items {
-            // Removals are always accepted, because they free space.
-            let needs_space = matches!(item.content, Content::Value(_));
-            if (needs_space && limit <= self.store.bytes()) || !self.id_space.contains(item.id) {
-                return false;
+    /// The term has ended. The next election decides whether the pending writes take effect.
+    pub(crate) fn abort_writes(&mut self, out: &mut Outbox<Self>) {
+        for write in std::mem::take(&mut self.writes).into_values() {
+            let waiting = write.waiting.into_iter().map(|(caller, ..)| caller);
+            for caller in std::iter::once(write.caller).chain(waiting) {
+                self.reply(caller, Outcome::Rejected(Rejection::NotReady), out);
             }
+        }
+    }
+
+    pub(crate) fn on_replicate(&mut self, proposal: Proposal, items: Vec<Item>) -> PeerResponse {
+        let is_promised = |id| self.id_space.contains(id) && self.votes.promised(id) == proposal;
+        if !items.iter().all(|item| is_promised(item.id)) {
+            return PeerResponse::WrongProposal;
+        }
+        for item in items {
             self.store.merge(item, self.now, self.config.tombstone_ttl);
         }
-        true
+        PeerResponse::Replicated
     }
 
     fn reply(&mut self, caller: Caller, outcome: Outcome, out: &mut Outbox<Self>) {
@@ -270,15 +316,4 @@ impl Chord {
             }
         }
     }
-
-    /// Whether a write of this lookup waits for replicas at this node.
-    pub(crate) fn has_pending_write(&self, request_id: RequestId) -> bool {
-        let is_own = |caller: &Caller| matches!(caller, Caller::Own(id) if *id == request_id);
-        self.writes.values().any(|write| is_own(&write.caller))
-    }
-}
-
-enum Execution {
-    Done(Outcome),
-    Replicate(Item, Outcome),
 }

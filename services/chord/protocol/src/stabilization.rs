@@ -9,17 +9,17 @@
 //! When all successors are dead, the node continues with the nearest other node that it knows, or
 //! alone.
 //!
-//! Two separate rings merge by strong stabilization: periodically a node looks up the successor of
-//! its own id through a node that it knows from elsewhere: a finger, a contact, or a suspected node
-//! (Liben-Nowell, Balakrishnan, Karger, "Analysis of the Evolution of Peer-to-Peer Systems", 2002;
-//! after a partition: Shafaat, Ghodsi, Haridi, "Handling Network Partitions and Mergers in
-//! Structured Overlay Networks", 2007).
+//! The parts of a partitioned ring merge by strong stabilization: periodically a node looks up the
+//! successor of its own id through a node that it knows from elsewhere: a finger, a contact, or a
+//! suspected node (Liben-Nowell, Balakrishnan, Karger, "Analysis of the Evolution of Peer-to-Peer
+//! Systems", 2002; after a partition: Shafaat, Ghodsi, Haridi, "Handling Network Partitions and
+//! Mergers in Structured Overlay Networks", 2007).
 
 use protocol::Outbox;
 use rand::seq::IndexedRandom as _;
 
 use crate::lookup::Goal;
-use crate::{Chord, Event, Id, Interval, NodeInfo, Peer, PeerRequest, Phase, Purpose};
+use crate::{Chord, Event, Id, NodeInfo, Peer, PeerRequest, Phase, Purpose};
 
 /// Maintenance rounds between two checks for a separate ring.
 const STRONG_STABILIZE_TICKS: u64 = 4;
@@ -52,19 +52,12 @@ impl Chord {
     pub(crate) fn notify_successor(&mut self, out: &mut Outbox<Self>) {
         let Some(successor) = self.successors.first().cloned() else {
             // Alone, unless a predecessor has appeared.
-            return match self.predecessor.clone() {
-                Some(peer) => {
-                    self.send_request(&peer, PeerRequest::GetInfo, Purpose::Candidate, out)
-                }
-                None => self.hand_over(out),
-            };
+            if let Some(peer) = self.predecessor.clone() {
+                self.send_request(&peer, PeerRequest::GetInfo, Purpose::Candidate, out);
+            }
+            return;
         };
-        let request = match self.phase {
-            Phase::Member => PeerRequest::Notify,
-            Phase::Leaving(_) if self.is_announcing_leave() => return,
-            Phase::Leaving(_) => PeerRequest::PrepareLeave(self.successors.clone()),
-            Phase::Joining(_) | Phase::Left => PeerRequest::GetInfo,
-        };
+        let request = if self.is_member() { PeerRequest::Notify } else { PeerRequest::GetInfo };
         self.send_request(&successor, request, Purpose::Notify, out);
     }
 
@@ -112,12 +105,8 @@ impl Chord {
         if self.successors.first() != Some(from) {
             return;
         }
-        if info.leaving && self.is_leaving() {
-            return self.skip_leaving(from, &info.successors, out);
-        }
         if !info.member {
-            // The successor restarted and joins again, or is about to leave. A node that knows no
-            // other waits for it.
+            // The successor restarted and joins again. A node that knows no other waits for it.
             let others = self.successors.iter().chain(self.fingers.all()).chain(&self.predecessor);
             return match others.filter(|peer| *peer != from).count() {
                 0 => self.ping(from, out),
@@ -130,19 +119,18 @@ impl Chord {
         let accepted = before
             .as_ref()
             .is_some_and(|peer| peer.id == me || self.id_space.is_between(peer.id, me, from.id));
-        self.set_accepted(accepted.then_some(from.id), out);
+        self.accepted_by = accepted.then_some(from.id);
         if let Some(peer) = before
             && self.id_space.is_between(peer.id, me, from.id)
         {
             self.send_request(&peer, PeerRequest::GetInfo, Purpose::Candidate, out);
         }
-        self.hand_over(out);
     }
 
     /// A node that may belong between this one and its successor has responded.
     pub(crate) fn on_candidate(&mut self, from: &Peer, info: NodeInfo, out: &mut Outbox<Self>) {
-        // A leaving node needs the right successor too, to hand over its keys.
-        let on_ring = matches!(self.phase, Phase::Member | Phase::Leaving(_));
+        // A leaving node needs a successor too, for its lookups.
+        let on_ring = matches!(self.phase, Phase::Member | Phase::Leaving { .. });
         if info.member && on_ring && self.is_before_successor(from.id) {
             self.adopt_successor(from, &info.successors, out);
             self.notify_successor(out);
@@ -161,16 +149,8 @@ impl Chord {
         info: &NodeInfo,
         out: &mut Outbox<Self>,
     ) {
-        match self.phase {
-            _ if !info.member => (),
-            Phase::Member => self.strong_stabilize(from, out),
-            // The suspected node is alive, so it can take the keys.
-            Phase::Leaving(_) if self.leaves_without_successor() => {
-                self.detector.remove_suspected(from.id);
-                self.adopt_successor(from, &info.successors, out);
-                self.hand_over(out);
-            }
-            Phase::Joining(_) | Phase::Leaving(_) | Phase::Left => (),
+        if info.member && self.is_member() {
+            self.strong_stabilize(from, out);
         }
     }
 
@@ -180,7 +160,7 @@ impl Chord {
         for peer in after {
             let last = successors.last().map_or(first.id, |peer| peer.id);
             // The list has gone all the way round.
-            if successors.len() == self.config.replicas
+            if successors.len() == self.config.successors()
                 || !self.id_space.is_between(peer.id, last, self.config.me.id)
             {
                 break;
@@ -195,16 +175,11 @@ impl Chord {
     fn set_successors(&mut self, successors: Vec<Peer>, out: &mut Outbox<Self>) {
         let first = self.successor().clone();
         self.full.retain(|id| successors.iter().any(|peer| peer.id == *id));
-        let changed = self.successors != successors;
         self.successors = successors;
         if *self.successor() != first {
             let successor = self.successor().clone();
             self.fingers.set_first(&successor);
             Self::emit(Event::Successor(successor), out);
-        }
-        if changed {
-            self.resend_writes(out);
-            self.try_become_ready(out);
         }
     }
 
@@ -228,7 +203,7 @@ impl Chord {
             self.successors[at + 1..].iter().chain(replacements).cloned().collect::<Vec<_>>();
         for next in after {
             let last = rest.last().map_or(self.config.me.id, |peer| peer.id);
-            if rest.len() < self.config.replicas
+            if rest.len() < self.config.successors()
                 && self.id_space.is_between(next.id, last, self.config.me.id)
                 && !self.detector.is_gone(next.id)
             {
@@ -256,52 +231,10 @@ impl Chord {
             return;
         }
         self.next_predecessor = None;
-        self.predecessor = predecessor.clone();
-        Self::emit(Event::Predecessor(predecessor.clone()), out);
-        let Some(predecessor) = predecessor else {
-            // Not ready until the predecessor is known, unless the node is alone.
-            self.ready = None;
-            return self.try_become_ready(out);
-        };
-        let own = Interval::new(predecessor.id, self.config.me.id);
-        match self.ready {
-            Some(ready) if ready.covers(own, self.id_space) => self.ready = Some(own),
-            Some(_) | None => {
-                self.ready = None;
-                self.synced.clear();
-                self.compare_replicas(out);
-                self.try_become_ready(out);
-            }
-        }
+        self.predecessor.clone_from(&predecessor);
+        Self::emit(Event::Predecessor(predecessor), out);
         if self.successors.is_empty() {
             self.notify_successor(out);
-        }
-    }
-
-    /// Records whether the first successor accepts this node as predecessor. Before it does, it may
-    /// have served this node's interval, so the keys must be compared again afterwards.
-    fn set_accepted(&mut self, by: Option<Id>, out: &mut Outbox<Self>) {
-        let newly_accepted = by.is_some() && self.accepted_by != by;
-        self.accepted_by = by;
-        if by.is_none() {
-            self.ready = None;
-        } else if newly_accepted && self.ready.is_none() {
-            self.synced.clear();
-            self.compare_replicas(out);
-        }
-    }
-
-    /// Starts to serve requests if the successor has accepted this node and all replicas have been
-    /// compared.
-    pub(crate) fn try_become_ready(&mut self, out: &mut Outbox<Self>) {
-        let confirmed = |peer: &Peer| self.synced.contains(&peer.id);
-        let Some(own) = self.own_interval() else { return };
-        let is_alone = self.successors.is_empty() && self.predecessor.is_none();
-        let accepted = self.accepted_by.is_some_and(|by| by == self.successor().id);
-        let can_serve = is_alone || (accepted && self.successors.iter().all(confirmed));
-        if self.ready.is_none() && self.is_member() && can_serve {
-            self.ready = Some(own);
-            Self::emit(Event::Ready(own), out);
         }
     }
 
@@ -309,11 +242,11 @@ impl Chord {
         &mut self,
         from: &Peer,
         predecessor: Option<Peer>,
-        successors: Vec<Peer>,
+        successors: &[Peer],
         out: &mut Outbox<Self>,
     ) {
         let was_predecessor = self.predecessor.as_ref() == Some(from);
-        self.mark_as_left(from, &successors, out);
+        self.mark_as_left(from, successors, out);
         let me = self.config.me.id;
         if was_predecessor && self.predecessor.is_none() {
             let next = predecessor.filter(|peer| {

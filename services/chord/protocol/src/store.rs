@@ -9,7 +9,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use crate::{
-    Content, Fingerprint, Id, IdSpace, Interval, Item, Key, Listing, Page, Value, Version,
+    Content, Fingerprint, Id, IdSpace, Interval, Item, Key, Listing, Page, Timestamp, Value,
+    Version,
 };
 use crate::{ITEMS_BYTES, PAGE_KEYS};
 
@@ -86,7 +87,8 @@ impl StoredItem {
 /// FNV-1a with the finaliser of SplitMix64: the same on all nodes and in all releases. A version is
 /// unique, so the value need not be hashed.
 fn hash(id: Id, key: &[u8], version: Version) -> u64 {
-    let numbers = [id.0, version.counter, version.write.origin.0, version.write.request_id.0];
+    let Version { time, write } = version;
+    let numbers = [id.0, time.term, time.counter, write.origin.0, write.request_id.0];
     let bytes = numbers.iter().flat_map(|number| number.to_le_bytes()).chain(key.iter().copied());
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in bytes {
@@ -108,8 +110,10 @@ impl Store {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.items.is_empty()
+    pub(crate) fn has_items(&self, interval: Interval) -> bool {
+        interval
+            .ranges(self.id_space)
+            .any(|(first, last)| self.between(first, last).next().is_some())
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -125,8 +129,7 @@ impl Store {
         })
     }
 
-    /// Stores an item if it is newer than the known one. Ignores tombstones that are older than
-    /// `tombstone_ttl`.
+    /// Stores an item if it is newer than the known one.
     pub(crate) fn merge(&mut self, item: Item, now: Duration, tombstone_ttl: Duration) -> bool {
         let Item { id, key, version, content } = item;
         let item_key = (id, key.clone());
@@ -135,10 +138,7 @@ impl Store {
         }
         let state = match content {
             Content::Value(value) => State::Value(value),
-            Content::Tombstone(age) => match tombstone_ttl.checked_sub(age) {
-                Some(remaining) if !remaining.is_zero() => State::Tombstone(now + remaining),
-                Some(_) | None => return false,
-            },
+            Content::Tombstone(age) => State::Tombstone(now + tombstone_ttl.saturating_sub(age)),
         };
         self.delete(&item_key);
         let stored = StoredItem { version, state };
@@ -151,7 +151,7 @@ impl Store {
         true
     }
 
-    pub(crate) fn delete(&mut self, item_key: &(Id, Key)) {
+    fn delete(&mut self, item_key: &(Id, Key)) {
         let Some(((id, key), stored)) = self.items.remove_entry(item_key) else { return };
         self.bytes -= stored.bytes(&key);
         if let State::Tombstone(until) = stored.state {
@@ -166,11 +166,24 @@ impl Store {
         }
     }
 
-    /// Deletes expired tombstones.
-    pub(crate) fn expire(&mut self, now: Duration) {
-        while let Some(entry) = self.tombstones.first_entry().filter(|entry| entry.key().0 <= now) {
-            let ((_, id, key), ()) = entry.remove_entry();
-            self.delete(&(id, key));
+    /// Deletes the items of an interval.
+    pub(crate) fn clear(&mut self, interval: Interval) {
+        let ranges = interval.ranges(self.id_space);
+        let items = ranges.flat_map(|(first, last)| self.between(first, last));
+        for item_key in items.map(|(item_key, _)| item_key.clone()).collect::<Vec<_>>() {
+            self.delete(&item_key);
+        }
+    }
+
+    /// Deletes the expired tombstones of an interval that were written before a time.
+    pub(crate) fn expire(&mut self, now: Duration, interval: Interval, before: Timestamp) {
+        let expired = self.tombstones.keys().take_while(|(until, ..)| *until <= now);
+        let expired = expired.map(|(_, id, key)| (*id, key.clone())).filter(|item_key| {
+            interval.contains(item_key.0, self.id_space)
+                && self.items[item_key].version.time < before
+        });
+        for item_key in expired.collect::<Vec<_>>() {
+            self.delete(&item_key);
         }
     }
 
@@ -311,7 +324,7 @@ impl Store {
     }
 
     /// The versions of a range after `after`, as many as fit into one page.
-    pub(crate) fn page(&self, first: Id, last: Id, after: Option<(Id, Key)>, offer: bool) -> Page {
+    pub(crate) fn page(&self, first: Id, last: Id, after: Option<(Id, Key)>) -> Page {
         let mut versions = Vec::new();
         let mut bytes = 0;
         let mut up_to = None;
@@ -328,12 +341,11 @@ impl Store {
             bytes += key.len();
             versions.push((*id, key.clone(), stored.version));
         }
-        Page { first, last, after, up_to, versions, offer }
+        Page { first, last, after, up_to, versions }
     }
 
     /// Compares a peer's page with this store. Returns the keys that are missing or older in this
-    /// store, the items that are missing or older at the peer (none if the page is an offer), and
-    /// whether there are more of those.
+    /// store, the items that are missing or older at the peer, and whether there are more of those.
     pub(crate) fn reconcile(
         &self,
         page: &Page,
@@ -348,9 +360,6 @@ impl Store {
         let missing_keys = theirs.iter().filter(|(item_key, version)| lacks(item_key, **version));
         let missing_keys = missing_keys.map(|(item_key, _)| item_key.clone()).collect();
         let mut newer_items = Items::default();
-        if page.offer {
-            return (missing_keys, newer_items.items, false);
-        }
         let begin = page.after.as_ref().map_or(page.first, |(id, _)| *id);
         for (item_key, stored) in self.between(begin, page.last) {
             if page.after.as_ref().is_some_and(|after| item_key <= after) {
@@ -383,21 +392,6 @@ impl Store {
             }
         }
         (batch.items, true)
-    }
-
-    /// The first item outside all of these intervals.
-    pub(crate) fn first_outside(&self, intervals: &[Interval]) -> Option<(Id, Key)> {
-        let mut next = Some(Id(0));
-        while let Some(begin) = next {
-            let (item_key @ (id, _), _) = self.items.range((begin, Key::default())..).next()?;
-            let Some(inside) = intervals.iter().find(|one| one.contains(*id, self.id_space)) else {
-                return Some(item_key.clone());
-            };
-            // Continue after that interval, unless it reaches the end of the circle.
-            let end = self.id_space.after(inside.to, 1);
-            next = (*id < end && inside.after != inside.to).then_some(end);
-        }
-        None
     }
 }
 

@@ -52,19 +52,44 @@ impl Debug for WriteId {
     }
 }
 
+/// A point in the logical time of an interval. Its order is that of real time, because terms do not
+/// overlap.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Timestamp {
+    /// The term of the responsible node.
+    pub term: u64,
+    /// The number of saves and removes that this node had executed.
+    pub counter: u64,
+}
+
+impl Debug for Timestamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "t{}.{}", self.term, self.counter)
+    }
+}
+
 /// Orders the writes of one key: the greatest version wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
-    /// One more than the counter that the writer knew.
-    pub counter: u64,
-    /// Breaks ties between equal counters.
+    /// When the write was executed.
+    pub time: Timestamp,
+    /// The write.
     pub write: WriteId,
 }
 
 impl Debug for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "v{} of {:?}", self.counter, self.write)
+        write!(f, "{:?} of {:?}", self.time, self.write)
     }
+}
+
+/// One attempt of a save or remove.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// The same in all attempts.
+    pub write: WriteId,
+    /// A time before the first attempt. If the key has not changed since, no attempt had an effect.
+    pub since: Timestamp,
 }
 
 /// A key with its last write.
@@ -85,8 +110,8 @@ pub struct Item {
 pub enum Content {
     /// It has this value.
     Value(Value),
-    /// It was removed this long ago. The tombstone remains for a while, so that a replica that
-    /// missed the removal does not restore the key.
+    /// It was removed this long ago. The tombstone remains at least until the whole group has it,
+    /// so that a replica that missed the removal does not restore the key.
     Tombstone(Duration),
 }
 
@@ -176,8 +201,8 @@ pub struct Listing {
 /// The result of an operation at the node that was thought responsible.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The node is responsible.
-    Located,
+    /// The node is responsible, and this is its time.
+    Located(Timestamp),
     /// The key has this value.
     Found(Value),
     /// The key has no value.
@@ -190,14 +215,14 @@ pub enum Outcome {
     Removed,
     /// These are the keys.
     Listed(Listing),
-    /// Nothing was done, for this reason.
+    /// There is no result, for this reason.
     Rejected(Rejection),
 }
 
 impl Debug for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Located => write!(f, "located"),
+            Self::Located(time) => write!(f, "located at {time:?}"),
             Self::Found(value) => write!(f, "found {}", Text(value)),
             Self::Missing => write!(f, "missing"),
             Self::Saved => write!(f, "saved"),
@@ -221,8 +246,13 @@ impl Debug for Outcome {
 pub enum Rejection {
     /// It is not responsible; this peer may be.
     NotResponsible(Peer),
-    /// It is joining or leaving, or has not yet compared its replicas.
+    /// It is joining, leaving or copying keys, or its term has ended during the write.
     NotReady,
+    /// Too few nodes of the group respond.
+    NoQuorum,
+    /// The key has changed since [`Attempt::since`], and the node cannot tell whether an earlier
+    /// attempt had an effect.
+    Outdated,
     /// Too many operations wait.
     Busy,
     /// The node or one of its replicas has no space.

@@ -4,13 +4,17 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::{Interval, Peer};
+use crate::{Interval, Peer, Voter};
 
 /// A snapshot of a node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct View {
     /// The node.
     pub node: Peer,
+    /// Random, and new at each start of the process.
+    pub incarnation: u64,
+    /// Milliseconds between two rounds of stabilization.
+    pub stabilize_ms: u128,
     /// m: the number of bits of an id.
     pub bits: u32,
     /// `joining`, `member`, `leaving` or `left`.
@@ -23,6 +27,14 @@ pub struct View {
     pub fingers: Vec<FingerRun>,
     /// The interval that it serves, if it is ready.
     pub ready: Option<Interval>,
+    /// The term in which it serves; 0 if it does not.
+    pub term: u64,
+    /// The nodes that store its keys in this term.
+    pub group: Vec<Voter>,
+    /// The size of a group in a ring with enough nodes.
+    pub group_size: usize,
+    /// The nodes whose votes it lacks.
+    pub awaited: Vec<Peer>,
     /// Keys for which it is responsible.
     pub keys: u64,
     /// Keys that it replicates for others.

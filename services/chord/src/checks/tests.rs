@@ -24,7 +24,7 @@ fn ring(ids: &[u64], bits: u32) -> Vec<ObservedNode> {
         let before = next(count - 1);
         let alone = count == 1;
         let successors = (1..count).take(3).map(next).collect::<Vec<_>>();
-        let view = json!({"node": peer(*id), "bits": bits, "phase": "member",
+        let view = json!({"node": peer(*id), "bits": bits, "phase": "member", "stabilize_ms": 2_000,
             "predecessor": if alone { json!(null) } else { peer(before) },
             "successors": peers(&successors), "fingers": [],
             "ready": {"after": peer(before)["id"], "to": peer(*id)["id"]},
@@ -33,8 +33,7 @@ fn ring(ids: &[u64], bits: u32) -> Vec<ObservedNode> {
             "totals": {"completed": 0}});
         ObservedNode::new(&format!("chord/{id}"), view)
     };
-    // The registry shows no view.
-    let registry = ObservedNode { view: None, ..ObservedNode::new("chord/registry", json!(null)) };
+    let registry = ObservedNode::new("chord/registry", json!({ "registered": count }));
     ids.iter().enumerate().map(node).chain([registry]).collect()
 }
 
@@ -189,6 +188,19 @@ fn ring_is_not_checked_while_a_node_joins_or_leaves() {
         harness.checker.forget(harness.at, "chord/31");
         wait_until_stable(&mut harness, &mut ring);
         harness.assert_failed("chord/one-owner", &["26 does not serve its keys"]);
+    }
+}
+
+#[test]
+fn ring_has_recovered_when_all_groups_consist_of_running_processes() {
+    let node = |incarnation: u64, group: &[u64]| {
+        let group: Vec<_> = group.iter().map(|it| json!({ "incarnation": it })).collect();
+        json!({"phase": "member", "ready": {}, "incarnation": incarnation, "group": group,
+            "group_size": 5})
+    };
+    for (group, expected) in [(&[1, 2][..], true), (&[1], false), (&[1, 9], false)] {
+        let views = [json!({ "registered": 2 }), node(1, group), node(2, &[2, 1])];
+        assert_eq!(super::is_recovered(&views), expected, "{group:?}");
     }
 }
 

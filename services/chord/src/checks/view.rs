@@ -1,10 +1,9 @@
 //! Reads the view of a node.
 
-use chord_protocol::{Id, IdSpace, Interval, Member, Peer};
+use chord_protocol::{Id, IdSpace, Interval, Member, Peer, SUCCESSORS_LIMIT};
 use command::checks::{field, list, number, optional};
 use serde_json::Value;
 
-const SUCCESSORS_LIMIT: usize = 16;
 /// The maximum number of suspected nodes in a view.
 const SUSPECTED_LIMIT: usize = 64;
 
@@ -32,6 +31,8 @@ pub(super) enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct View {
     pub(super) topology: Topology,
+    /// The time between two rounds of stabilization.
+    pub(super) stabilize_ms: u64,
     /// The member count; 0 before the first one.
     pub(super) member_count: u64,
     /// Numbers that change while keys are replicated.
@@ -69,6 +70,7 @@ impl View {
                 ready: optional(view, "ready", interval)?,
                 suspected: list(view.get("suspected")?, SUSPECTED_LIMIT, peer)?,
             },
+            stabilize_ms: field(view, "stabilize_ms")?,
             member_count: field(view, "member_count")?,
             load: [load("keys"), load("replica_keys"), load("bytes"), repaired.unwrap_or_default()],
         })
@@ -76,7 +78,7 @@ impl View {
 
     pub(super) fn member(&self) -> Member<'_> {
         let Topology { node, predecessor, successors, ready, .. } = &self.topology;
-        // A view does not contain r, so r is taken to be the length of the list, and at least 1.
+        // The list is taken to be full.
         let replicas = successors.len().max(1);
         let (predecessor, ready) = (predecessor.as_ref(), ready.is_some());
         Member { node, predecessor, successors, replicas, ready }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector, is_address};
 use chassis::client::request;
-use chord_protocol::Peer;
+use chord_protocol::{Id, Peer};
 use proto::ensemble::chord::v1 as pb;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
@@ -61,6 +61,15 @@ impl NodeClient {
     /// The error says whether the request may have taken effect.
     pub async fn quit(&self) -> Result<Option<Peer>, Error> {
         Ok(self.send(pb::QuitRequest {}).await?.successor.map(peer))
+    }
+
+    /// Tells the node that these nodes have stopped for good, so that it serves without them.
+    ///
+    /// # Errors
+    ///
+    /// The node does not respond, or is a registry.
+    pub async fn forget(&self, ids: &[Id]) -> Result<(), Error> {
+        self.send(pb::ForgetRequest { ids: ids.iter().map(|id| id.0).collect() }).await.map(drop)
     }
 
     /// Returns the state of the node.

@@ -55,5 +55,6 @@ requests! {
     ListRequest: node.list -> ListResponse, is_read true;
     LocateRequest: node.locate -> LocateResponse, is_read true;
     QuitRequest: node.quit -> QuitResponse, is_read false;
+    ForgetRequest: node.forget -> ForgetResponse, is_read false;
     GetStateRequest: node.get_state -> GetStateResponse, is_read true;
 }

@@ -57,7 +57,9 @@ pub struct NodeState {
     pub member_count: u64,
     /// Suspected nodes, which it retries periodically.
     pub suspected: Vec<Peer>,
-    /// How many successors each key is copied to.
+    /// The nodes whose votes it lacks to serve its interval.
+    pub awaited: Vec<Peer>,
+    /// The length of a full successor list. The successors replicate each key.
     pub replicas: u32,
     /// The address of its registry, if it has one.
     pub registry: Option<String>,
@@ -126,6 +128,7 @@ pub(crate) fn state(state: pb::GetStateResponse) -> Option<NodeState> {
         bytes_limit: state.bytes_limit,
         member_count: state.member_count,
         suspected: peers(state.suspected),
+        awaited: peers(state.awaited),
         replicas: state.replicas,
         registry: Some(state.registry).filter(|address| !address.is_empty()),
         registered: state.registered,

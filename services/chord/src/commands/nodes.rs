@@ -1,12 +1,14 @@
-//! `ensemble chord info`, `fingers` and `quit`, and `get_info` of the legacy client (see
+//! `ensemble chord info`, `fingers`, `quit` and `forget`, and `get_info` of the legacy client (see
 //! `docs/origin.md`).
 
-use chord_protocol::{IdSpace, Peer};
+use std::collections::BTreeSet;
+
+use chord_protocol::{Id, IdSpace, Peer};
 use command::{Failure, Table};
 use serde_json::json;
 
 use super::snapshot::RingSnapshot;
-use super::{Context, explain};
+use super::{Context, explain, join_or_dash};
 use crate::client::Error;
 
 /// List the registered nodes, in order of registration
@@ -29,7 +31,7 @@ pub(super) struct Fingers {
     pub(super) node: String,
 }
 
-/// Make a node hand its keys to its successor, leave the ring and exit
+/// Make a node hand its keys to the others, leave the ring and exit
 ///
 /// The node stays down until `ensemble start SERVICE`, or `docker compose start SERVICE` for a
 /// container. Kubernetes restarts it.
@@ -40,6 +42,47 @@ pub(super) struct Fingers {
 pub(super) struct Quit {
     /// The node: its id, its service or HOST:PORT
     pub(super) node: String,
+}
+
+/// Continue without nodes that have stopped for good
+///
+/// A ring that has lost too many nodes waits for them, because they may only be cut off. Without
+/// ids, this command lists them. Never name a node that still runs: writes would be lost.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble chord forget
+  ensemble chord forget 24 26")]
+pub(super) struct Forget {
+    /// The ids of the stopped nodes
+    ids: Vec<u64>,
+}
+
+impl Forget {
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let snapshot = RingSnapshot::take(context).await?;
+        let awaited = snapshot.states().flat_map(|(_, state)| &state.awaited);
+        let awaited: BTreeSet<_> = awaited.map(|peer| peer.id).collect();
+        let ids: Vec<_> = self.ids.iter().copied().map(Id).collect();
+        let waiting = snapshot.states().filter(|(_, state)| !state.ready);
+        let waiting: Vec<_> = waiting.map(|(address, _)| address).collect();
+        if ids.is_empty() {
+            let text = match awaited.is_empty() {
+                true => "the ring waits for no node".to_owned(),
+                false => format!("the ring waits for {}", join_or_dash(&awaited)),
+            };
+            context.session.respond(text, json!({ "awaited": awaited })).await;
+            return Ok(());
+        }
+        if waiting.is_empty() {
+            return Err(Failure::new("every node serves its keys, so none has to be forgotten"));
+        }
+        for address in waiting {
+            context.node_at(address)?.forget(&ids).await.map_err(explain("forget"))?;
+        }
+        let text = format!("the ring continues without {}", join_or_dash(&ids));
+        context.session.respond(text, json!({ "forgotten": ids })).await;
+        Ok(())
+    }
 }
 
 impl Info {

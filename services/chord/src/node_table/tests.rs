@@ -109,7 +109,7 @@ fn restarted_process_keeps_its_id_and_replaces_the_old_one() {
 }
 
 #[test]
-fn nodes_keep_their_ids_after_a_registry_restart() {
+fn nodes_keep_their_ids_after_the_registry_has_lost_its_disk() {
     let mut table = table(5);
     assert_eq!(table.register(&address(2), Some(Id(26)), 2, START), Ok(Id(26)));
     assert_eq!(
@@ -123,6 +123,19 @@ fn nodes_keep_their_ids_after_a_registry_restart() {
     assert_eq!(table.register(&address(1), Some(Id(24)), 1, START), Ok(Id(24)));
     let new = table.register(&address(3), Some(Id(24)), 3, START);
     assert_eq!(new, Err(RegistrationError::IdTaken));
+}
+
+#[test]
+fn id_of_a_silent_node_is_not_assigned_again() {
+    let mut table = table(5);
+    table.restore(Peer { id: Id(24), address: address(1).into() }, true);
+    table.restore(Peer { id: Id(26), address: address(2).into() }, false);
+    assert_eq!(ids(table.nodes()), [24]);
+    let late = 100 * LEASE;
+    assert_eq!(table.register(&address(3), None, 3, late), Ok(Id(2)));
+    assert_eq!(table.register(&address(4), Some(Id(24)), 4, late), Err(RegistrationError::IdTaken));
+    assert_eq!(table.register(&address(1), Some(Id(24)), 1, late), Ok(Id(24)));
+    assert_eq!(table.register(&address(2), None, 2, late), Ok(Id(26)));
 }
 
 #[test]

@@ -20,9 +20,11 @@ chassis::settings! {
         address: String = "127.0.0.1:5000",
         /// m, the number of bits of an id: 1 to 64.
         bits: u32 = "5",
-        /// Time after which a node that does not renew its registration is removed, in
-        /// milliseconds.
+        /// Time after which a node that does not renew its registration is no longer listed, in
+        /// milliseconds. Its id stays reserved.
         lease_ms: u64 = "15000",
+        /// The directory for the assigned ids, so that a restarted registry assigns none twice.
+        directory: String = "chord-data",
     }
 }
 
@@ -44,22 +46,22 @@ chassis::settings! {
         /// The address of this node for the others, `host:port`. It also listens there, unless
         /// ENSEMBLE_LISTEN is set.
         address: String = "127.0.0.1:5001",
-        /// Without a registry: the nodes through which it joins, `host:port,host:port,…`. A node in
-        /// this list starts a ring if no other responds. Other nodes wait. If unset, the node
-        /// starts a ring at once.
+        /// Without a registry: the nodes through which it joins, `host:port,host:port,…`. The nodes
+        /// in this list start a ring when all of them run. If unset, the node starts a ring at
+        /// once.
         join: Option<String> = "",
         /// Without a registry: m, the number of bits of an id [default: 64]. The same for all
         /// nodes.
         bits: Option<u32> = "",
         /// The name of the ring. Nodes of other rings are rejected.
         ring: String = "ensemble",
-        /// The number of successors that replicate the keys of a node, 1 to 16.
+        /// r, the number of copies of an acknowledged write: 2 to 9. A key has up to 2r − 1.
         replicas: usize = "3",
         /// Time between two rounds of stabilization, in milliseconds.
         stabilize_ms: u64 = "500",
         /// Time after which a request to another node has failed, in milliseconds.
         rpc_timeout_ms: u64 = "500",
-        /// Time without a response after which a node of CHORD_JOIN starts a ring, in milliseconds.
+        /// Time that nodes wait for an existing ring before they start a new one, in milliseconds.
         create_after_ms: u64 = "8000",
         /// The maximum number of bytes of keys and values, in mebibytes.
         store_mib: u64 = "256",
@@ -97,7 +99,7 @@ impl NodeConfig {
         let address = address("CHORD_ADDRESS", &settings.address)?;
         let source = source(&settings, &address)?;
         let ring = id_scheme::name(&settings.ring).context("CHORD_RING")?;
-        ensure_within("CHORD_REPLICAS", settings.replicas as u64, 1, REPLICAS_LIMIT as u64)?;
+        ensure_within("CHORD_REPLICAS", settings.replicas as u64, 2, REPLICAS_LIMIT as u64)?;
         ensure_within("CHORD_STABILIZE_MS", settings.stabilize_ms, 10, 60_000)?;
         ensure_within("CHORD_RPC_TIMEOUT_MS", settings.rpc_timeout_ms, 10, 60_000)?;
         ensure_within("CHORD_CREATE_AFTER_MS", settings.create_after_ms, 1, 600_000)?;
@@ -205,8 +207,8 @@ mod tests {
             (&[("CHORD_JOIN", "a:1,b")], "CHORD_JOIN: \"b\""),
             (&[("CHORD_BITS", "65")], "CHORD_BITS=65"),
             (&[("CHORD_RING", "a/b")], "CHORD_RING: use letters"),
-            (&[("CHORD_REPLICAS", "0")], "CHORD_REPLICAS=0: use 1 to 16"),
-            (&[("CHORD_REPLICAS", "17")], "CHORD_REPLICAS=17: use 1 to 16"),
+            (&[("CHORD_REPLICAS", "1")], "CHORD_REPLICAS=1: use 2 to 9"),
+            (&[("CHORD_REPLICAS", "10")], "CHORD_REPLICAS=10: use 2 to 9"),
             (&[("CHORD_STABILIZE_MS", "0")], "CHORD_STABILIZE_MS=0"),
             (&[("CHORD_RPC_TIMEOUT_MS", "0")], "CHORD_RPC_TIMEOUT_MS=0"),
             (&[("CHORD_CREATE_AFTER_MS", "0")], "CHORD_CREATE_AFTER_MS=0"),

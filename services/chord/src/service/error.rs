@@ -26,7 +26,14 @@ pub(super) fn error_status(error: OperationError) -> Status {
         OperationError::NotReady => status_with_reason(
             Code::Unavailable,
             "NOT_READY",
-            "this node is joining or leaving the ring; nothing was done, use another node",
+            "this node or the responsible one is joining, leaving or copying keys; nothing was \
+             done, retry at another node",
+        ),
+        OperationError::NoQuorum => status_with_reason(
+            Code::Unavailable,
+            "NO_QUORUM",
+            "too few of the nodes that have this key respond; nothing was done: reconnect or \
+             restart them, or run `ensemble chord forget` if they have stopped for good",
         ),
         OperationError::LookupFailed => status_with_reason(
             Code::Unavailable,

@@ -78,6 +78,7 @@ impl Metrics {
             OperationError::Busy => "busy",
             OperationError::Full => "full",
             OperationError::NotReady => "not_ready",
+            OperationError::NoQuorum => "no_quorum",
             OperationError::LookupFailed => "lookup_failed",
             OperationError::Unknown => "unknown",
         };

@@ -11,6 +11,7 @@ use chord_protocol::{
 };
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_server::NodeService;
+use protocol::Input;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
@@ -19,6 +20,7 @@ use super::{LEAVE_TIMEOUT, Service, stopping, wait_until_true};
 use crate::id_scheme::IdScheme;
 use crate::wire;
 
+const FORGET_LIMIT: usize = 64;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
 /// How long before the caller's deadline the response is sent, so that it arrives in time; at most
@@ -64,7 +66,7 @@ impl Service {
     }
 
     fn state(&self, view: &View) -> pb::GetStateResponse {
-        let super::LocalNode { ring, replicas, registry, .. } = &self.0.node;
+        let super::LocalNode { ring, successors, registry, .. } = &self.0.node;
         let id_scheme = match ring.id_scheme {
             IdScheme::Registry => pb::IdScheme::Registry,
             IdScheme::Sha1 => pb::IdScheme::Sha1,
@@ -90,7 +92,8 @@ impl Service {
             bytes_limit: view.bytes_limit,
             member_count: view.member_count,
             suspected: wire::encode_peers(&view.suspected),
-            replicas: *replicas as u32,
+            replicas: *successors as u32,
+            awaited: wire::encode_peers(&view.awaited),
             registry: registry.as_ref().map_or_else(String::new, |it| it.registry().to_owned()),
             registered: registry.as_ref().is_some_and(|registry| registry.is_registered()),
         }
@@ -102,7 +105,7 @@ fn has_changed(outcome: &Outcome) -> Result<bool, Status> {
     match outcome {
         Outcome::Saved | Outcome::Removed => Ok(true),
         Outcome::Exists | Outcome::Missing => Ok(false),
-        Outcome::Located | Outcome::Found(_) | Outcome::Listed(_) | Outcome::Rejected(_) => {
+        Outcome::Located(_) | Outcome::Found(_) | Outcome::Listed(_) | Outcome::Rejected(_) => {
             Err(unexpected())
         }
     }
@@ -172,7 +175,7 @@ impl NodeService for Service {
         let value = match outcome {
             Outcome::Found(value) => Some(value),
             Outcome::Missing => None,
-            Outcome::Located
+            Outcome::Located(_)
             | Outcome::Saved
             | Outcome::Exists
             | Outcome::Removed
@@ -225,11 +228,24 @@ impl NodeService for Service {
     ) -> Result<Response<pb::QuitResponse>, Status> {
         self.0.quitting.send_replace(true);
         if tokio::time::timeout(LEAVE_TIMEOUT, wait_until_true(&self.0.left)).await.is_err() {
-            let message = "the node stops, but its successor may not have all of its keys";
+            let message = "the node stops, but the other nodes have not taken over all its keys";
             return Err(Status::deadline_exceeded(message));
         }
         let successor = self.view().await?.successors.first().map(wire::encode_peer);
         Ok(Response::new(pb::QuitResponse { successor }))
+    }
+
+    async fn forget(
+        &self,
+        request: tonic::Request<pb::ForgetRequest>,
+    ) -> Result<Response<pb::ForgetResponse>, Status> {
+        let ids = request.into_inner().ids;
+        if ids.len() > FORGET_LIMIT {
+            return Err(invalid("ids", format!("{}; at most {FORGET_LIMIT}", ids.len())));
+        }
+        let ids = ids.into_iter().map(|id| wire::id("ids", id, self.0.node.ring.id_space));
+        self.0.inbox.put(Input::Request(Request::Forget(ids.collect::<Result<_, _>>()?))).await;
+        Ok(Response::new(pb::ForgetResponse {}))
     }
 
     async fn get_state(

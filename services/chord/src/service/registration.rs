@@ -151,8 +151,8 @@ impl Registration {
     /// rejects it.
     pub(super) async fn renew(&self, node: &LocalNode, inbox: &Inbox<Chord>) -> RegistryRejection {
         let (mut backoff, mut retry_delay) = (BACKOFF, None);
-        // A restarted registry does not know all members during its first lease, and may assign one
-        // of their ids. The newcomer learns that with its next renewal.
+        // A registry that has lost its disk does not know all members during its first lease, and
+        // may assign one of their ids. The newcomer learns that with its next renewal.
         let newcomer_until = Instant::now() + *locked(&self.lease) * 4 / 3 + REQUEST_TIMEOUT;
         loop {
             let period = *locked(&self.lease) / 3;

@@ -1,6 +1,5 @@
 //! `RegistryService`: the gRPC service of the registry.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,11 +8,12 @@ use chord_protocol::{Id, IdSpace};
 use opentelemetry::metrics::Meter;
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::registry_service_server::{RegistryService, RegistryServiceServer};
+use serde_json::{Value, json};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use super::error::status_with_reason;
-use super::locked;
+use super::{RegistryStorage, locked};
 use crate::node_table::{NodeTable, RegistrationError};
 use crate::wire;
 
@@ -30,12 +30,19 @@ struct Shared {
     started: Instant,
     events: Events,
     table: Mutex<NodeTable>,
+    storage: RegistryStorage,
 }
 
 impl Registry {
-    pub(crate) fn new(id_space: IdSpace, lease: Duration, events: Events, meter: &Meter) -> Self {
-        let table = Mutex::new(NodeTable::new(id_space, lease));
-        let shared = Arc::new(Shared { id_space, lease, started: Instant::now(), events, table });
+    pub(crate) fn new(
+        table: NodeTable,
+        storage: RegistryStorage,
+        events: Events,
+        meter: &Meter,
+    ) -> Self {
+        let (id_space, lease, started) = (table.id_space, table.lease, Instant::now());
+        let table = Mutex::new(table);
+        let shared = Arc::new(Shared { id_space, lease, started, events, table, storage });
         let observed = shared.clone();
         meter
             .u64_observable_gauge("ensemble.chord.registry.nodes")
@@ -52,12 +59,24 @@ impl Registry {
     }
 
     /// Removes nodes with expired leases. Runs until the process exits.
-    pub(crate) async fn remove_expired(self) -> anyhow::Result<Infallible> {
+    pub(crate) async fn remove_expired(self) {
         let mut interval = tokio::time::interval(EXPIRY_INTERVAL);
         loop {
             interval.tick().await;
             self.expire();
         }
+    }
+
+    /// The state for the console.
+    pub(crate) fn view(&self) -> Value {
+        let table = locked(&self.0.table);
+        json!({ "registered": table.len(), "reserved_ids": table.reservations().len() })
+    }
+
+    /// Writes the assigned ids to disk if they have changed.
+    async fn store(&self) -> Result<(), Status> {
+        let stored = self.0.storage.store(|| locked(&self.0.table).reservations().clone()).await;
+        stored.map_err(|error| Status::unavailable(format!("cannot store the ids: {error:#}")))
     }
 
     fn now(&self) -> Duration {
@@ -81,7 +100,8 @@ impl Registry {
                 let (bits, capacity) = (self.0.id_space.bits(), locked(&self.0.table).capacity());
                 Ok(format!(
                     "the ring is full: with m = {bits} it has at most {capacity} nodes; stop \
-                     another node, or start the registry with a larger m"
+                     another node, restart the registry to free the ids of crashed nodes, or \
+                     start the registry with a larger m"
                 ))
             }
             RegistrationError::Registered(id) => Ok(format!(
@@ -120,6 +140,7 @@ impl RegistryService for Registry {
         let bits = self.0.id_space.bits();
         let response = match registered {
             Ok(id) => {
+                self.store().await?;
                 if is_new {
                     self.0.events.publish(&format!("node {id} registered at {address}"));
                 }
@@ -145,6 +166,7 @@ impl RegistryService for Registry {
         if !locked(&self.0.table).deregister(Id(id)) {
             return Err(no_node(id));
         }
+        self.store().await?;
         self.0.events.publish(&format!("node {id} has left"));
         Ok(Response::new(pb::DeregisterResponse {}))
     }

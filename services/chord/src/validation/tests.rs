@@ -1,4 +1,4 @@
-use chord_protocol::{IdSpace, Interval, Listing, MemberCount, Route, WriteId};
+use chord_protocol::{IdSpace, Listing, MemberCount, Proposal, Route, Timestamp, Voter, WriteId};
 use protocol::{RequestId, Trace};
 
 use super::*;
@@ -15,7 +15,7 @@ fn peer(id: u64) -> Peer {
 }
 
 fn check(body: Body) -> Validation {
-    let message = Message { from: peer(3), to: peer(1), body };
+    let message = Message { from: peer(3), to: peer(1), ring: None, body };
     ring(5, IdScheme::Registry).check(NodeId(3), &message)
 }
 
@@ -28,7 +28,8 @@ fn response(response: PeerResponse) -> Validation {
 }
 
 fn version(counter: u64, origin: u64) -> Version {
-    Version { counter, write: WriteId { origin: Id(origin), request_id: REQUEST_ID } }
+    let time = Timestamp { term: 1, counter };
+    Version { time, write: WriteId { origin: Id(origin), request_id: REQUEST_ID } }
 }
 
 /// The key A has the id 2 if m is 5.
@@ -39,8 +40,7 @@ fn item(value: usize) -> Item {
 
 fn execute(id: u64, key: &'static str, action: Action) -> Validation {
     let (id, key, trace) = (Id(id), key.into(), Trace::default());
-    let write = WriteId { origin: Id(1), request_id: REQUEST_ID };
-    request(PeerRequest::Execute { write, operation: Operation { id, key, action, trace } })
+    request(PeerRequest::Execute { attempt: None, operation: Operation { id, key, action, trace } })
 }
 
 #[test]
@@ -52,14 +52,23 @@ fn ids_must_be_in_the_id_space() {
         assert_eq!(execute(id, "", Action::Locate), expected);
         let interval = Interval::new(Id(1), Id(id));
         let fingerprint = Fingerprint::default();
-        assert_eq!(request(PeerRequest::Compare { interval, fingerprint }), expected);
+        let proposal = Proposal::default();
+        assert_eq!(request(PeerRequest::Compare { proposal, interval, fingerprint }), expected);
+        assert_eq!(
+            request(PeerRequest::Vote { interval, proposal, step: Step::Prepare }),
+            expected
+        );
+        let group = Group { voters: vec![Voter { peer: peer(id), incarnation: 1 }], copies: 3 };
+        let assignment = Assignment { term: 1, is_committed: true, groups: vec![group] };
+        let assignments = vec![(Interval::new(Id(1), Id(2)), assignment)];
+        assert_eq!(response(PeerResponse::Assignments(assignments)), expected);
         let successors = vec![peer(1), peer(id)];
         assert_eq!(request(PeerRequest::Leave { predecessor: None, successors }), expected);
         assert_eq!(response(PeerResponse::NextHop(Some((peer(id), Reason::Entry)))), expected);
         let not_responsible = Outcome::Rejected(Rejection::NotResponsible(peer(id)));
         assert_eq!(response(PeerResponse::Executed(not_responsible)), expected);
         let item = Item { version: version(1, id), ..item(1) };
-        assert_eq!(request(PeerRequest::Replicate(vec![item])), expected);
+        assert_eq!(request(PeerRequest::Replicate(Proposal::default(), vec![item])), expected);
     }
 }
 
@@ -68,7 +77,8 @@ fn ids_must_match_the_address_and_the_key() {
     let sha1 = ring(64, IdScheme::Sha1);
     let from = Peer { id: sha1.node("a:1").unwrap(), address: "a:1".into() };
     let body = || Body::Request { request_id: REQUEST_ID, request: PeerRequest::GetInfo };
-    let message = |from: &Peer| Message { from: from.clone(), to: peer(1), body: body() };
+    let message =
+        |from: &Peer| Message { from: from.clone(), to: peer(1), ring: None, body: body() };
     assert_eq!(sha1.check(from.node(), &message(&from)), Ok(()));
     assert_eq!(sha1.check(NodeId(3), &message(&from)), Err("it names another sender"));
     let invalid = sha1.check(NodeId(3), &message(&peer(3)));
@@ -93,8 +103,12 @@ fn lengths_are_limited() {
     let list = |length| Action::List { prefix: long(length), limit: 1 };
     assert_eq!(execute(1, "", list(KEY_LIMIT)), Ok(()));
     assert_eq!(execute(1, "", list(KEY_LIMIT + 1)), Err("a prefix is too long"));
-    assert_eq!(request(PeerRequest::Replicate(vec![item(VALUE_LIMIT)])), Ok(()));
-    let two = |length| request(PeerRequest::Replicate(vec![item(length), item(0)]));
+    assert_eq!(
+        request(PeerRequest::Replicate(Proposal::default(), vec![item(VALUE_LIMIT)])),
+        Ok(())
+    );
+    let two =
+        |length| request(PeerRequest::Replicate(Proposal::default(), vec![item(length), item(0)]));
     assert_eq!(two(ITEMS_BYTES - 2), Ok(()));
     assert_eq!(two(ITEMS_BYTES - 1), Err("the items are too long"));
 
@@ -104,11 +118,9 @@ fn lengths_are_limited() {
         request(PeerRequest::NextHop { id: Id(1), excluded, trace: Trace::default() })
     };
     assert_eq!((step(EXCLUDED_LIMIT), step(EXCLUDED_LIMIT + 1)), (Ok(()), invalid));
-    let prepare_leave = |count| request(PeerRequest::PrepareLeave(vec![peer(1); count]));
-    assert_eq!(
-        (prepare_leave(REPLICAS_LIMIT), prepare_leave(REPLICAS_LIMIT + 1)),
-        (Ok(()), invalid)
-    );
+    let leave =
+        |count| request(PeerRequest::Leave { predecessor: None, successors: vec![peer(1); count] });
+    assert_eq!((leave(SUCCESSORS_LIMIT), leave(SUCCESSORS_LIMIT + 1)), (Ok(()), invalid));
     let buckets = |count, bucket| {
         response(PeerResponse::Compared(Some(vec![(bucket, Fingerprint::default()); count])))
     };
@@ -134,7 +146,7 @@ fn lengths_are_limited() {
     };
     assert_eq!(route(HOPS_LIMIT, Reason::Finger(4)), Ok(()));
     assert_eq!(route(HOPS_LIMIT + 1, Reason::Entry), invalid);
-    for reason in [Reason::Finger(5), Reason::Successor(REPLICAS_LIMIT as u32)] {
+    for reason in [Reason::Finger(5), Reason::Successor(SUCCESSORS_LIMIT as u32)] {
         assert_eq!(route(1, reason), Err("there is no such finger or successor"));
     }
 }
@@ -155,5 +167,5 @@ fn counters_are_limited() {
     assert_eq!(count(1, 33, None), Err("a distance is longer than the id space"));
     assert_eq!((count(1 << 63, 1, None), count(1, 1, Some(1 << 63))), (invalid, invalid));
     let item = Item { version: version(1 << 63, 1), ..item(1) };
-    assert_eq!(request(PeerRequest::Replicate(vec![item])), invalid);
+    assert_eq!(request(PeerRequest::Replicate(Proposal::default(), vec![item])), invalid);
 }

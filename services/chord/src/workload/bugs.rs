@@ -1,45 +1,72 @@
 //! The bugs that `ensemble test chord --bug NAME` injects in the simulator.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Body, Chord, Config, Event, Id, IdSpace, Key, Message, Mode, Notification, Operation,
-    OperationError, Outcome as ChordOutcome, Peer, PeerResponse, Request,
+    Action, Body, Chord, Config, Event, Id, IdSpace, Message, Mode, Notification, Operation,
+    OperationError, Outcome as ChordOutcome, Peer, PeerRequest, PeerResponse, Request, Timer,
 };
-use fault_test::{InjectedBug, Model, Mutation, Outcome, simulate};
-use protocol::{Input, NodeId, RequestId, Trace};
+use fault_test::{FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, Run, simulate};
+use protocol::{Effect, Input, NodeId, RequestId, Trace};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use super::value;
-
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
-        name: "ack-before-replication",
-        about: "A node acknowledges a save before it is replicated",
-        run: |seed| simulate::<RingModel<1>>(seed, Mutation::default()),
+        name: "forget-silent-nodes",
+        about: "A node that is cut off takes the others for dead, and continues as a smaller ring",
+        run: |seed| run(seed, forget_silent_nodes, describe_forgetting),
+    },
+    InjectedBug {
+        name: "ignore-lease",
+        about: "A node takes over an interval while the previous node still has a lease for it",
+        run: |seed| {
+            run(seed, ignore_lease, |node, _, effects| {
+                Some(format!("{}, without waiting for the last lease", election(node, effects)?.0))
+            })
+        },
     },
     InjectedBug {
         name: "skip-anti-entropy",
-        about: "A restarted node does not compare its keys with the other replicas",
+        about: "A node takes over an interval without comparing its keys with the other replicas",
         run: |seed| {
-            simulate::<RingModel>(
-                seed,
-                Mutation { input: skip_anti_entropy, ..Mutation::default() },
-            )
-        },
-    },
-    InjectedBug {
-        name: "inconsistent-key-hash",
-        about: "Each node hashes a key to a different id",
-        run: |seed| {
-            simulate::<RingModel>(seed, Mutation { input: shift_key, ..Mutation::default() })
+            run(seed, skip_anti_entropy, |node, _, effects| {
+                Some(format!("{}, without fetching the keys", election(node, effects)?.0))
+            })
         },
     },
 ];
+
+type ChangeInput = fn(&Chord, Input<Chord>) -> Option<Input<Chord>>;
+type Cause = fn(NodeId, &Chord, &[Effect<Chord>]) -> Option<String>;
+
+fn run(seed: u64, input: ChangeInput, cause: Cause) -> Run {
+    simulate::<RingModel>(seed, Mutation { input, cause, ..Mutation::default() })
+}
+
+/// Replaces the timeout of a request by the operator's decision to give up the silent nodes.
+fn forget_silent_nodes(chord: &Chord, input: Input<Chord>) -> Option<Input<Chord>> {
+    let view = protocol::Protocol::view(chord);
+    let is_stuck = view.successors.len() < 2 && !view.awaited.is_empty();
+    if is_stuck && matches!(input, Input::Timeout(Timer::Rpc(_))) {
+        let ids = view.awaited.iter().map(|peer| peer.id).collect();
+        return Some(Input::Request(Request::Forget(ids)));
+    }
+    Some(input)
+}
+
+fn ignore_lease(_: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
+    if let Input::Message(_, Message { body: Body::Request { request, .. }, .. }) = &mut input
+        && let PeerRequest::Vote { step: chord_protocol::Step::Commit { lease, .. }, .. } = request
+    {
+        *lease = Duration::ZERO;
+    }
+    Some(input)
+}
 
 /// Makes every comparison of replicas report no difference.
 fn skip_anti_entropy(_: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
@@ -51,33 +78,38 @@ fn skip_anti_entropy(_: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>>
     Some(input)
 }
 
-fn shift_key(chord: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
-    if let Input::Request(Request::Execute(_, operation, ..)) = &mut input {
-        operation.id = id_space().after(operation.id, chord.me().id.0);
-    }
-    Some(input)
+/// The election that a step has won, in words, and the size of its group.
+fn election(node: NodeId, effects: &[Effect<Chord>]) -> Option<(String, usize)> {
+    effects.iter().find_map(|effect| {
+        let Effect::Notify(Notification::Event(Event::Elected { interval, term, group })) = effect
+        else {
+            return None;
+        };
+        Some((format!("{node} serves {interval:?} in term {term} with {group:?}"), group.len()))
+    })
 }
 
-const BITS: u32 = 4;
-
-fn id_space() -> IdSpace {
-    IdSpace::new(BITS)
+fn describe_forgetting(node: NodeId, _: &Chord, effects: &[Effect<Chord>]) -> Option<String> {
+    let (text, size) = election(node, effects)?;
+    (size < 3).then(|| format!("{text}, without a quorum of the old group"))
 }
+
+const BITS: u32 = 3;
 
 thread_local! {
     /// Whether a node of the simulation has started the ring.
     static HAS_RING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A ring and its clients in the simulator. Each key is on `REPLICAS` nodes.
-struct RingModel<const REPLICAS: usize = 3> {
-    keys: Vec<String>,
+/// A ring and its clients in the simulator.
+struct RingModel {
+    keys: BTreeSet<String>,
 }
 
-impl<const REPLICAS: usize> Default for RingModel<REPLICAS> {
+impl Default for RingModel {
     fn default() -> Self {
         HAS_RING.set(false);
-        Self { keys: Vec::new() }
+        Self { keys: BTreeSet::new() }
     }
 }
 
@@ -85,53 +117,69 @@ fn peer(id: u64) -> Peer {
     Peer { id: Id(id), address: format!("n{id}:50081").into() }
 }
 
-/// The id of the key with this number.
-fn key_id(number: usize) -> Id {
-    id_space().after(Id(0), 7 * number as u64)
+/// The id of a key is its number, as far as the circle has so many.
+fn key_id(key: &str) -> Id {
+    IdSpace::new(BITS).after(Id(0), key[1..].parse().unwrap_or_default())
 }
 
-fn bytes(text: &str) -> Key {
-    text.as_bytes().to_vec().into()
-}
-
-impl<const REPLICAS: usize> Model for RingModel<REPLICAS> {
+impl Model for RingModel {
     type Protocol = Chord;
 
     const NODES: u64 = 5;
-    const CRASH_INTERVAL: Duration = Duration::from_secs(1);
-    const SETTLE_TIME: Duration = Duration::from_secs(3);
+    const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+    /// Long partitions. There are no crashes, because the simulator would not keep them below r.
+    fn fault_profile(default: FaultProfile) -> FaultProfile {
+        let (interval, duration) = (Duration::from_millis(1_200), Duration::from_millis(700));
+        let partitions = Some(FaultRate { interval, duration });
+        FaultProfile { crashes: None, partitions, spike_probability: 0.0, loss: 0.0, ..default }
+    }
 
     fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Chord {
         let config = Config {
-            replicas: REPLICAS,
-            stabilize_interval: Duration::from_millis(50),
-            rpc_timeout: Duration::from_millis(250),
-            // Partitions and crashes are short, so no node is ever suspected. Otherwise keys could
-            // be lost while the parts of a partitioned ring serve them.
-            max_timeouts: u32::MAX,
+            // The lease is much longer than the detection of a failure.
+            stabilize_interval: Duration::from_millis(150),
+            rpc_timeout: Duration::from_millis(25),
+            max_timeouts: 2,
             create_after: None,
             ..Config::new(peer(me.0), BITS)
         };
-        // The first node starts the ring, and joins it after a restart.
+        // The first node starts the ring.
         let others = if HAS_RING.replace(true) { Self::NODES } else { 0 };
         Chord::new(config, (1..=others).map(peer).collect(), StdRng::seed_from_u64(seed))
     }
 
-    fn request(&mut self, request_id: RequestId, _: &mut StdRng) -> (&'static str, Value, Request) {
-        let name = format!("k{}", self.keys.len());
-        let (id, key) = (key_id(self.keys.len()), bytes(&name));
-        let action = Action::Save(bytes(&value(&name)));
-        let operation = Operation { id, key, action, trace: Trace::default() };
-        let input = json!({ "key": name });
-        self.keys.push(name);
-        let deadline = Duration::from_millis(500);
-        ("save", input, Request::Execute(request_id, operation, Mode::Iterative, deadline))
+    fn request(
+        &mut self,
+        request_id: RequestId,
+        random: &mut StdRng,
+    ) -> (&'static str, Value, Request) {
+        let (name, key) = super::draw(random, 0, 2);
+        let key = format!("{}{}", &key[..1], key_id(&key).0 * 2 + 2);
+        let value = request_id.0.to_string();
+        let (action, input) = match name {
+            "find" => (Action::Find, json!({ "key": key })),
+            "remove" => (Action::Remove, json!({ "key": key })),
+            "save" => (Action::Save(value.clone().into()), json!({ "key": key, "value": value })),
+            _ => (Action::Overwrite(value.clone().into()), json!({ "key": key, "value": value })),
+        };
+        self.keys.insert(key.clone());
+        let operation =
+            Operation { id: key_id(&key), key: key.into(), action, trace: Trace::default() };
+        let deadline = Duration::from_millis(100);
+        (name, input, Request::Execute(request_id, operation, Mode::Iterative, deadline))
     }
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
-        let Notification::Completed(request_id, outcome) = notification else { return None };
-        let outcome = match outcome {
-            Ok(done) => Outcome::Succeeded(json!({ "saved": done.outcome == ChordOutcome::Saved })),
+        let Notification::Completed(request_id, result) = notification else { return None };
+        let outcome = match result.as_ref().map(|done| &done.outcome) {
+            Ok(ChordOutcome::Found(value)) => {
+                Outcome::Succeeded(json!({ "found": String::from_utf8_lossy(value) }))
+            }
+            Ok(ChordOutcome::Saved) => Outcome::Succeeded(json!({ "saved": true })),
+            Ok(ChordOutcome::Exists) => Outcome::Succeeded(json!({ "saved": false })),
+            Ok(ChordOutcome::Removed) => Outcome::Succeeded(json!({ "removed": true })),
+            Ok(_) => Outcome::Succeeded(json!({ "found": null })),
             Err(OperationError::Unknown) => Outcome::Unknown("no response in time".to_owned()),
             Err(error) => Outcome::Failed(format!("{error:?}")),
         };
@@ -140,30 +188,20 @@ impl<const REPLICAS: usize> Model for RingModel<REPLICAS> {
 
     /// Reads the keys that this node serves.
     fn read(&self, _: NodeId, chord: &Chord) -> Vec<(&'static str, Value, Value)> {
-        let keys = self.keys.iter().enumerate();
-        let own = keys.filter(|(number, _)| {
-            chord.ready().is_some_and(|own| own.contains(key_id(*number), id_space()))
-        });
-        let read = own.map(|(number, name)| {
-            let found = chord.value(key_id(number), &bytes(name));
+        let serves = |key: &&String| {
+            chord.ready().is_some_and(|own| own.contains(key_id(key), IdSpace::new(BITS)))
+        };
+        let read = self.keys.iter().filter(serves).map(|key| {
+            let found = chord.value(key_id(key), &key.clone().into());
             let found = found.map(|value| String::from_utf8_lossy(value));
-            ("read", json!({ "key": name }), json!({ "found": found }))
+            ("read", json!({ "key": key }), json!({ "found": found }))
         });
         read.collect()
     }
 
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
-        let Notification::Event(event) = notification else { return None };
-        match event {
-            Event::RingCreated => Some(format!("{node} creates a ring")),
-            Event::Successor(peer) => Some(format!("{node} has the successor {peer:?}")),
-            Event::Suspected(peer) => Some(format!("{node} suspects {peer:?}")),
-            Event::Predecessor(_)
-            | Event::SuspicionCleared(_)
-            | Event::Ready(_)
-            | Event::Counted(_)
-            | Event::OffRing => None,
-        }
+        let Notification::Event(Event::Suspected(peer)) = notification else { return None };
+        Some(format!("{node} suspects {peer:?}"))
     }
 }
 
@@ -173,14 +211,8 @@ mod tests {
     use crate::WORKLOAD;
 
     #[test]
-    fn every_injected_bug_is_caught() {
-        fault_test::assert_bugs_are_caught(&WORKLOAD, 1_000);
-    }
-
-    #[test]
-    fn algorithm_without_a_bug_passes() {
-        let run = |seed| simulate::<RingModel>(seed, Mutation::default());
-        let finding = fault_test::find(&WORKLOAD, run, 0, 30);
-        assert!(finding.is_none(), "{finding:?}");
+    fn checkers_find_only_the_injected_bugs() {
+        let correct = |seed| simulate::<RingModel>(seed, Mutation::default());
+        fault_test::assert_finds_only_bugs(&WORKLOAD, correct);
     }
 }

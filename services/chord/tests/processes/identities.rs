@@ -3,6 +3,7 @@
 
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::peers::v1::Handshake;
+use rustix::process::Signal;
 use testing::peers::rejection;
 use testing::process::{Process, free_address};
 use tonic::Code;
@@ -25,6 +26,32 @@ async fn full_ring_rejects_another_node() {
         let response = registry.register(request).await.unwrap().into_inner();
         assert!(response.id.is_none() && response.error.contains(reason), "{response:?}");
     }
+}
+
+#[tokio::test]
+async fn restarted_registry_assigns_no_id_of_a_frozen_node() {
+    let mut ring = TestRing::stable(5, 2).await;
+    let keys = ring.fill().await;
+    ring.nodes.values().for_each(|node| node.signal(Signal::STOP));
+    ring.registry_process = None;
+    ring.run_registry().await;
+    ring.run(3);
+    until(async || match ring.registered().await? {
+        ids if ids.contains(&2) => Ok(()),
+        ids => Err(format!("the third id is not among {ids:?}")),
+    })
+    .await;
+    ring.nodes.values().for_each(|node| node.signal(Signal::CONT));
+    ring.wait_until_stable().await;
+    assert_eq!(ring.state(3).await.node.id.0, 2);
+    ring.assert_all_found(&keys).await;
+
+    // The ids of processes that have exited are free again.
+    ring.nodes.clear();
+    ring.registry_process = None;
+    ring.run_registry().await;
+    ring.run(4);
+    assert!(ring.assigned(4).await.starts_with("assigned node_id=24,"));
 }
 
 #[tokio::test]
@@ -52,7 +79,7 @@ async fn false_identity_is_rejected() {
         let (one, two) = (ring.state(1).await.node, ring.state(2).await.node);
         let node = |node: u64, address: &str| Handshake {
             system: "chord".into(),
-            version: 1,
+            version: 2,
             cluster: cluster.into(),
             node,
             name: node.to_string(),
@@ -72,6 +99,9 @@ async fn false_identity_is_rejected() {
             let reason = rejection(&one.address, &impostor).await;
             assert!(["FALSE_ID", "OTHER_IDENTITY"].contains(&&*reason), "{impostor:?}: {reason}");
         }
+        // Nodes of version 1 acknowledge writes without a quorum.
+        let old = Handshake { version: 1, ..node(two.id.0, &two.address) };
+        assert_eq!(rejection(&one.address, &old).await, "OTHER_VERSION");
     }
 }
 

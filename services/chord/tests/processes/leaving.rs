@@ -11,8 +11,8 @@ use testing::process::{Process, free_address};
 
 use crate::ring::{NODE, TIMEOUT, TestRing, Variables, until};
 
-/// The warning of a node whose successor did not confirm that it has all keys.
-const MISSING_KEYS_WARNING: &str = "may lack some keys";
+/// The warning of a node that stops before the others have taken over its keys.
+const MISSING_KEYS_WARNING: &str = "have not taken over all keys";
 
 #[tokio::test]
 async fn leaving_node_hands_over_its_keys_and_exits() {
@@ -54,6 +54,7 @@ async fn ring_works_without_its_registry() {
     ring.run_registry().await;
     ring.run(2);
     ring.run(3);
+    ring.run(4);
     ring.wait_until_stable().await;
     let (keys, before, client) = (ring.fill().await, ring.state(3).await.node, ring.client(2));
     client.find(b"key-0", None).await.unwrap();
@@ -71,6 +72,29 @@ async fn ring_works_without_its_registry() {
     ring.wait_until_stable().await;
     ring.assert_all_found(&keys).await;
     client.find(b"key-0", None).await.expect("it reconnects to the new process");
+}
+
+#[tokio::test]
+async fn survivor_waits_until_the_other_node_is_forgotten() {
+    let mut ring = TestRing::stable(5, 2).await;
+    let keys = ring.fill().await;
+    ring.kill(2);
+    let addresses = [ring.addresses[&1].clone()];
+    let client = Client::new(&Connector::new(None), &addresses, Duration::from_secs(1)).unwrap();
+    until(async || match client.save(b"new", b"value", false, None).await {
+        Err(Error::Unavailable(reason)) if reason.contains("`ensemble chord forget`") => Ok(()),
+        Ok(reply) if reply.outcome => panic!("a save with one copy is acknowledged"),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+    until(async || match ring.shell().succeed("forget").await.text {
+        text if text == "the ring waits for 26\n" => Ok(()),
+        text => Err(text),
+    })
+    .await;
+    ring.shell().succeed("forget 26").await;
+    ring.assert_all_found(&keys).await;
+    assert!(ring.client(1).save(b"newer", b"value", false, None).await.unwrap().outcome);
 }
 
 #[tokio::test]

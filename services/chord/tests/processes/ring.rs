@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use chassis::client::channel::{Channel, Connector};
 use chord::client::{Client, NodeClient, NodeState};
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;
+use tempfile::TempDir;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 
@@ -29,6 +30,8 @@ pub(crate) struct TestRing {
     pub(crate) nodes: BTreeMap<usize, Process>,
     /// Additional variables of every process.
     extra_variables: Variables,
+    /// The directory of the registry.
+    directory: TempDir,
 }
 
 pub(crate) async fn until<T, F: Future<Output = Result<T, String>>>(poll: impl Fn() -> F) -> T {
@@ -51,6 +54,7 @@ impl TestRing {
             addresses: (1..=count).map(|number| (number, free_address())).collect(),
             nodes: BTreeMap::new(),
             extra_variables: Variables::new(),
+            directory: TempDir::new().unwrap(),
         }
     }
 
@@ -73,7 +77,10 @@ impl TestRing {
     pub(crate) async fn grow(&mut self, count: usize) {
         for number in 1..=count {
             self.run(number);
-            self.assigned(number).await;
+            // Without a registry, the ring starts when all nodes run.
+            if self.registry.is_some() {
+                self.assigned(number).await;
+            }
         }
         self.wait_until_stable().await;
     }
@@ -83,6 +90,7 @@ impl TestRing {
         let variables = [
             ("CHORD_ADDRESS", address),
             ("CHORD_BITS", bits.to_string()),
+            ("CHORD_DIRECTORY", self.directory.path().display().to_string()),
             ("CHORD_LEASE_MS", LEASE_MS.to_string()),
         ];
         self.registry_process = Some(Process::start(
@@ -100,8 +108,8 @@ impl TestRing {
         let variables = [
             source,
             ("CHORD_ADDRESS", self.addresses[&number].clone()),
-            ("CHORD_STABILIZE_MS", "100".to_owned()),
-            ("CHORD_RPC_TIMEOUT_MS", "300".to_owned()),
+            ("CHORD_STABILIZE_MS", "200".to_owned()),
+            ("CHORD_RPC_TIMEOUT_MS", "500".to_owned()),
             ("CHORD_CREATE_AFTER_MS", "1000".to_owned()),
         ];
         variables.into_iter().chain(self.extra_variables.clone()).collect()

@@ -8,18 +8,21 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::{PAGE_BYTES, Store, hash};
-use crate::{Content, Fingerprint, Id, IdSpace, Interval, Item, Key, Page, Version, WriteId};
+use crate::{Content, Fingerprint, Id, IdSpace, Interval, Item, Key, Timestamp, Version, WriteId};
 use crate::{ITEMS_BYTES, PAGE_KEYS};
 
 const TOMBSTONE_TTL: Duration = Duration::from_secs(100);
 const NOW: Duration = Duration::from_secs(1_000);
+const CIRCLE: Interval = Interval { after: Id(0), to: Id(0) };
+const NEXT_TERM: Timestamp = Timestamp { term: 2, counter: 0 };
 
 /// The expected content: the version, and the value or the time at which the tombstone expires.
 type Model = BTreeMap<(Id, Key), (Version, State)>;
 type State = Result<Vec<u8>, Duration>;
 
 fn version(counter: u64, origin: u64) -> Version {
-    Version { counter, write: WriteId { origin: Id(origin), request_id: RequestId(7) } }
+    let time = Timestamp { term: 1, counter };
+    Version { time, write: WriteId { origin: Id(origin), request_id: RequestId(7) } }
 }
 
 fn item(id: u64, key: &str, counter: u64, value: usize) -> Item {
@@ -67,12 +70,11 @@ fn apply_random_operation(
     let value = vec![b'.'; random.random_range(0..20)];
     let (content, state) = match random.random_bool(0.7) {
         true => (Content::Value(value.clone().into()), Ok(value)),
-        false => (Content::Tombstone(age), Err((now + TOMBSTONE_TTL).saturating_sub(age))),
+        false => (Content::Tombstone(age), Err(now + TOMBSTONE_TTL.saturating_sub(age))),
     };
     let newer = model.get(&item_key).is_none_or(|(known, _)| *known < version);
-    let fresh = state.as_ref().err().is_none_or(|until| now < *until);
     let merged = store.merge(Item { id, key, version, content }, now, TOMBSTONE_TTL);
-    assert_eq!(merged, newer && fresh);
+    assert_eq!(merged, newer);
     if merged {
         model.insert(item_key, (version, state));
     }
@@ -114,7 +116,7 @@ fn random_operations_match_a_model() {
             apply_random_operation(&mut store, &mut model, now, &mut random);
             if random.random_bool(0.1) {
                 now += Duration::from_secs(random.random_range(0..40));
-                store.expire(now);
+                store.expire(now, CIRCLE, NEXT_TERM);
                 model.retain(|_, (_, state)| state.as_ref().err().is_none_or(|until| now < *until));
             }
             assert_same(&store, &model, now);
@@ -149,32 +151,8 @@ fn fingerprint_of_an_interval_is_the_sum_of_its_items() {
                     sum(in_bucket.map(|(item_key, (version, _))| (item_key, *version)))
                 );
             }
-            let outside = model.keys().find(|(id, _)| !interval.contains(*id, id_space));
-            assert_eq!(store.first_outside(&[interval]), outside.cloned(), "{interval:?}");
+            assert_eq!(store.has_items(interval), inside().count() > 0, "{interval:?}");
         }
-    }
-}
-
-#[test]
-fn first_item_outside_several_intervals_is_found() {
-    let id_space = IdSpace::new(6);
-    let mut random = StdRng::seed_from_u64(5);
-    for _ in 0..2_000 {
-        let mut random_id = || Id(random.random_range(0..64));
-        let intervals = [(); 3].map(|()| Interval::new(random_id(), random_id()));
-        let items = [(); 6].map(|()| random_id());
-        let store = store_with(
-            id_space,
-            items.iter().collect::<BTreeSet<_>>().into_iter().map(|id| item(id.0, "k", 1, 1)),
-        );
-        let is_outside =
-            |id: &Id| !intervals.iter().any(|interval| interval.contains(*id, id_space));
-        let first = items.into_iter().filter(is_outside).min();
-        assert_eq!(
-            store.first_outside(&intervals).map(|(id, _)| id),
-            first,
-            "{intervals:?} {items:?}"
-        );
     }
 }
 
@@ -189,7 +167,7 @@ fn reconcile(ours: &mut Store, theirs: &mut Store, interval: Interval) -> u32 {
         let mut ranges = VecDeque::from(ours.cover(interval, &buckets.copied().collect()));
         let mut after = None;
         while let Some((first, last)) = ranges.front().copied() {
-            let page = ours.page(first, last, after.clone(), false);
+            let page = ours.page(first, last, after.clone());
             assert!(page.versions.len() <= PAGE_KEYS);
             let (missing_keys, newer_items, more) = theirs.reconcile(&page, NOW, TOMBSTONE_TTL);
             let (items, all) = ours.items(&missing_keys, NOW, TOMBSTONE_TTL);
@@ -282,7 +260,7 @@ fn pages_are_limited_in_keys_and_bytes() {
     let pages = |store: &Store| {
         let (mut sizes, mut after) = (Vec::new(), None);
         loop {
-            let page = store.page(Id(0), id_space.last(), after, false);
+            let page = store.page(Id(0), id_space.last(), after);
             sizes.push(page.versions.len());
             after = page.up_to;
             if after.is_none() {
@@ -301,21 +279,6 @@ fn pages_are_limited_in_keys_and_bytes() {
 }
 
 #[test]
-fn offer_returns_missing_keys_but_no_items() {
-    let id_space = IdSpace::new(8);
-    let ours =
-        store_with(id_space, [item(1, "both", 1, 1), item(2, "ours", 1, 1), item(3, "old", 1, 1)]);
-    let theirs = store_with(
-        id_space,
-        [item(1, "both", 1, 1), item(3, "old", 2, 1), item(4, "theirs", 1, 1)],
-    );
-    let page: Page = ours.page(Id(0), Id(255), None, true);
-    let (missing_keys, newer_items, more) = theirs.reconcile(&page, NOW, TOMBSTONE_TTL);
-    assert_eq!(missing_keys, [(Id(2), b"ours".as_slice().into())]);
-    assert!(newer_items.is_empty() && !more);
-}
-
-#[test]
 fn tombstone_expires_at_the_same_time_on_all_replicas() {
     let id_space = IdSpace::new(8);
     let mut first = store_with(id_space, [removal(1, "k", 2, Duration::from_secs(30))]);
@@ -327,12 +290,13 @@ fn tombstone_expires_at_the_same_time_on_all_replicas() {
     let mut second = store_with(id_space, [item(1, "k", 1, 1)]);
     assert!(second.merge(item_sent, later, TOMBSTONE_TTL));
     for store in [&mut first, &mut second] {
-        store.expire(NOW + Duration::from_secs(69));
+        store.expire(NOW + Duration::from_secs(69), CIRCLE, NEXT_TERM);
+        // A replica may still lack it.
+        store.expire(NOW + Duration::from_secs(70), CIRCLE, version(2, 1).time);
+        store.expire(NOW + Duration::from_secs(70), Interval::new(Id(1), Id(0)), NEXT_TERM);
         assert_eq!(store.get(item_key.0, &item_key.1), Some((version(2, 1), None)));
-        store.expire(NOW + Duration::from_secs(70));
+        store.expire(NOW + Duration::from_secs(70), CIRCLE, NEXT_TERM);
         assert_eq!(store.get(item_key.0, &item_key.1), None);
         assert_eq!((store.bytes(), store.tombstones.len()), (0, 0));
     }
-    let late = removal(1, "k", 9, TOMBSTONE_TTL);
-    assert!(!second.merge(late, later, TOMBSTONE_TTL), "an expired removal has no effect");
 }

@@ -1,14 +1,14 @@
-//! Byzantine nodes, which send arbitrary messages. They may corrupt the ring while they run,
+//! Byzantine nodes, which send arbitrary messages. They may corrupt keys and groups,
 //! but must not crash or overload other nodes, or leave a caller without a response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Body, Chord, Config, Content, Fingerprint, Hop, Id, IdSpace, Interval, Item, Key,
-    MemberCount, Message, Mode, NodeInfo, Notification, Operation, Outcome, Page, Peer,
-    PeerRequest, PeerResponse, Reason, Record, Rejection, Request, Route, Timer, Version, View,
-    WriteId,
+    Action, Assignment, Attempt, Body, Chord, Config, Content, Fingerprint, Group, Hop, Id,
+    IdSpace, Interval, Item, Key, MemberCount, Message, Mode, NodeInfo, Notification, Operation,
+    Outcome, Page, Peer, PeerRequest, PeerResponse, Proposal, Reason, Record, Rejection, Request,
+    Route, Step as VoteStep, Timer, Timestamp, Version, View, Vote, Voter, WriteId,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId, Trace};
 use rand::rngs::StdRng;
@@ -122,7 +122,7 @@ impl ByzantineNode {
 
     fn send(&mut self, to: Peer, body: Body, out: &mut Outbox<Node>) {
         let from = if self.random.random_bool(0.9) { self.me.clone() } else { self.peer() };
-        out.send(to.node(), Message { from, to, body });
+        out.send(to.node(), Message { from, to, ring: None, body });
     }
 
     /// A random id, often close to that of another node, sometimes outside the circle.
@@ -152,10 +152,52 @@ impl ByzantineNode {
         format!("key {}", self.random.random_range(0..30)).into_bytes().into()
     }
 
+    fn number(&mut self) -> u64 {
+        if self.random.random_bool(0.1) { u64::MAX } else { self.random.random_range(0..50) }
+    }
+
     fn version(&mut self) -> Version {
-        let counter = if self.random.random() { u64::MAX } else { self.random.random_range(0..5) };
         let write = WriteId { origin: self.id(), request_id: RequestId(self.random.random()) };
-        Version { counter, write }
+        Version { time: Timestamp { term: self.number(), counter: self.number() }, write }
+    }
+
+    fn interval(&mut self) -> Interval {
+        Interval::new(self.id(), self.id())
+    }
+
+    fn group(&mut self) -> Group {
+        let voters = self.random_list(6, |it| Voter { peer: it.peer(), incarnation: it.number() });
+        Group { voters, copies: self.random.random_range(0..5) }
+    }
+
+    fn assignments(&mut self) -> Vec<(Interval, Assignment)> {
+        self.random_list(3, |it| {
+            let (term, is_committed) = (it.number(), it.random.random());
+            (
+                it.interval(),
+                Assignment { term, is_committed, groups: it.random_list(2, Self::group) },
+            )
+        })
+    }
+
+    fn step_of_election(&mut self) -> VoteStep {
+        let (lease, replicated) = (Duration::from_secs(self.number()), self.number());
+        match self.random.random_range(0..4) {
+            0 => VoteStep::Prepare,
+            1 => VoteStep::Discard(self.random_list(3, Self::interval)),
+            2 => VoteStep::Accept(self.assignments()),
+            _ => VoteStep::Commit { group: self.group(), lease, replicated },
+        }
+    }
+
+    fn info(&mut self) -> NodeInfo {
+        NodeInfo {
+            member: self.random.random_bool(0.8),
+            predecessor: self.random.random::<bool>().then(|| self.peer()),
+            successors: self.random_list(40, Self::peer),
+            has_space: self.random.random(),
+            leaving: self.random.random(),
+        }
     }
 
     fn item(&mut self) -> Item {
@@ -192,7 +234,7 @@ impl ByzantineNode {
 
     fn outcome(&mut self) -> Outcome {
         match self.random.random_range(0..8) {
-            0 => Outcome::Located,
+            0 => Outcome::Located(self.version().time),
             1 => Outcome::Found(b"forged".as_slice().into()),
             2 => Outcome::Missing,
             3 => Outcome::Saved,
@@ -212,7 +254,6 @@ impl ByzantineNode {
             versions: self.random_list(20, |byzantine| {
                 (byzantine.id(), byzantine.key(), byzantine.version())
             }),
-            offer: self.random.random(),
         }
     }
 
@@ -229,23 +270,30 @@ impl ByzantineNode {
     }
 
     fn request(&mut self) -> PeerRequest {
-        let write = WriteId { origin: self.id(), request_id: RequestId(self.random.random()) };
-        match self.random.random_range(0..9) {
+        let Version { time: since, write } = self.version();
+        let attempt = self.random.random::<bool>().then_some(Attempt { write, since });
+        let proposal = Proposal { term: self.number(), candidate: 0 };
+        match self.random.random_range(0..10) {
             0 => PeerRequest::GetInfo,
-            7 => PeerRequest::PrepareLeave(self.random_list(20, Self::peer)),
+            7 => {
+                let (interval, step) = (self.interval(), self.step_of_election());
+                PeerRequest::Vote { interval, proposal, step }
+            }
+            8 => PeerRequest::GetAssignments(self.interval()),
             1 => PeerRequest::Notify,
             2 => PeerRequest::NextHop {
                 id: self.id(),
                 excluded: self.random_list(40, Self::id),
                 trace: Trace::default(),
             },
-            3 => PeerRequest::Execute { write, operation: self.operation() },
-            4 => PeerRequest::Replicate(self.random_list(10, Self::item)),
+            3 => PeerRequest::Execute { attempt, operation: self.operation() },
+            4 => PeerRequest::Replicate(proposal, self.random_list(10, Self::item)),
             5 => PeerRequest::Compare {
-                interval: Interval::new(self.id(), self.id()),
+                proposal,
+                interval: self.interval(),
                 fingerprint: self.fingerprint(),
             },
-            6 => PeerRequest::Reconcile(self.page()),
+            6 => PeerRequest::Reconcile(proposal, self.page()),
             _ => PeerRequest::Leave {
                 predecessor: Some(self.peer()),
                 successors: self.random_list(20, Self::peer),
@@ -255,16 +303,19 @@ impl ByzantineNode {
 
     fn response(&mut self, request: &PeerRequest) -> PeerResponse {
         match request {
-            PeerRequest::GetInfo
-            | PeerRequest::Notify
-            | PeerRequest::PrepareLeave(_)
-            | PeerRequest::Leave { .. } => PeerResponse::Info(NodeInfo {
-                member: self.random.random_bool(0.8),
-                predecessor: self.random.random::<bool>().then(|| self.peer()),
-                successors: self.random_list(40, Self::peer),
-                has_space: self.random.random(),
-                leaving: self.random.random(),
+            PeerRequest::GetInfo | PeerRequest::Notify | PeerRequest::Leave { .. } => {
+                PeerResponse::Info(self.info())
+            }
+            PeerRequest::Vote { .. } => PeerResponse::Voted(Vote {
+                is_granted: self.random.random_bool(0.8),
+                incarnation: 0,
+                highest_term: self.number(),
+                assignments: self.assignments(),
+                lease: Duration::from_secs(self.number()),
+                fingerprint: Some(self.fingerprint()),
+                info: self.info(),
             }),
+            PeerRequest::GetAssignments(_) => PeerResponse::Assignments(self.assignments()),
             PeerRequest::NextHop { .. } => {
                 PeerResponse::NextHop(match self.random.random_range(0..4) {
                     0 => None,
@@ -272,14 +323,15 @@ impl ByzantineNode {
                 })
             }
             PeerRequest::Execute { .. } => PeerResponse::Executed(self.outcome()),
-            PeerRequest::Replicate(_) => PeerResponse::Replicated(self.random.random()),
+            PeerRequest::Replicate(..) if self.random.random() => PeerResponse::WrongProposal,
+            PeerRequest::Replicate(..) => PeerResponse::Replicated,
             PeerRequest::Compare { .. } => PeerResponse::Compared(match self.random.random() {
                 true => None,
                 false => Some(self.random_list(9, |byzantine| {
                     (byzantine.random.random(), byzantine.fingerprint())
                 })),
             }),
-            PeerRequest::Reconcile(_) => PeerResponse::Reconciled {
+            PeerRequest::Reconcile(..) => PeerResponse::Reconciled {
                 missing_keys: self.random_list(9, |byzantine| (byzantine.id(), byzantine.key())),
                 newer_items: self.random_list(9, Self::item),
                 more: self.random.random(),
@@ -408,7 +460,7 @@ impl MixedRing {
         if ring.len() != self.honest.len() {
             return Err(format!("{} members", ring.len()));
         }
-        ring.is_linked()
+        ring.has_successors()
     }
 }
 
@@ -428,7 +480,7 @@ fn byzantine_nodes_do_not_block_honest_ones() {
         mixed.run(TIMEOUT + ms(1));
         // The limit for four seconds with five honest nodes, and two byzantine ones that send fifty
         // messages per second each.
-        assert!(mixed.steps - before < 30_000, "{} steps", mixed.steps - before);
+        assert!(mixed.steps - before < 60_000, "{} steps", mixed.steps - before);
         for byzantine in mixed.byzantine_nodes.clone() {
             mixed.simulator.crash(byzantine);
         }

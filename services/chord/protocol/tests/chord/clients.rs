@@ -1,6 +1,7 @@
-//! Clients that save, find and remove keys, and check the results.
+//! Clients that save, find and remove keys. The operations on each key must be linearizable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use chord_protocol::{Action, Id, IdSpace, Key, Operation, OperationError, Outcome, Value};
 use protocol::{NodeId, RequestId};
@@ -9,42 +10,26 @@ use rand::rngs::StdRng;
 
 use crate::event_counts::EventCounts;
 use crate::operation;
-use crate::parameters::Guarantee;
 
-#[derive(Debug, Default)]
-struct History {
-    attempted: Vec<Value>,
-    /// The last acknowledged write: the value, or `None` for a removal.
-    last: Option<Option<Value>>,
-    /// Whether the outcome of some write is unknown.
-    uncertain: bool,
-    /// The numbers of pending writes and of all writes.
-    pending_writes: u32,
-    writes: u64,
-    /// Whether a save was acknowledged, and whether a removal was attempted.
-    saved: bool,
-    removed: bool,
-}
+/// The clients move on to other keys after this many operations, so that histories are short.
+const GENERATION: usize = 40;
 
 #[derive(Debug)]
-pub(crate) struct Pending {
-    pub(crate) key: Key,
+struct Call {
+    key: Key,
     action: Action,
-    /// The value that the key must have unless a write interferes.
-    expected: Option<Option<Value>>,
-    /// The number of writes when the operation began.
-    writes: u64,
-    pub(crate) node: NodeId,
+    began: Duration,
+    /// The end and the result; `None` if the outcome is unknown.
+    end: Option<(Duration, Result<Outcome, OperationError>)>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Clients {
     id_space: IdSpace,
-    guarantee: Guarantee,
     padding: usize,
-    keys: BTreeMap<Key, History>,
-    pub(crate) pending: BTreeMap<RequestId, Pending>,
-    next: u64,
+    /// The index is the request id.
+    calls: Vec<Call>,
+    pub(crate) pending: BTreeMap<RequestId, NodeId>,
 }
 
 /// A deterministic hash of the key on this circle.
@@ -56,30 +41,23 @@ pub(crate) fn key_id(key: &[u8], id_space: IdSpace) -> Id {
 }
 
 impl Clients {
-    pub(crate) fn new(id_space: IdSpace, guarantee: Guarantee, padding: usize) -> Self {
-        let (keys, pending) = (BTreeMap::new(), BTreeMap::new());
-        Self { id_space, guarantee, padding, keys, pending, next: 1 }
+    pub(crate) fn new(id_space: IdSpace, padding: usize) -> Self {
+        Self { id_space, padding, calls: Vec::new(), pending: BTreeMap::new() }
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
-        self.keys.keys()
+    pub(crate) fn keys(&self) -> BTreeSet<Key> {
+        self.calls.iter().map(|call| call.key.clone()).collect()
     }
 
     pub(crate) fn random_operation(&self, random: &mut StdRng) -> (Key, Action) {
-        let name = match random.random_range(0..10) {
-            0..3 => format!("shared-{}", random.random_range(0..4)),
-            3..6 => format!("own-{}", self.next),
-            _ => format!("own-{}", random.random_range(0..=self.next)),
-        };
+        let newest = 4 + 2 * (self.calls.len() / GENERATION);
+        let oldest = if random.random_bool(0.8) { newest - 4 } else { 0 };
+        let name = format!("key-{}", random.random_range(oldest..=newest));
+        let mut value = self.calls.len().to_string().into_bytes();
+        value.resize(value.len() + self.padding, b'.');
         let action = match random.random_range(0..10) {
-            0..4 => {
-                let mut value = format!("{name} {}", self.next).into_bytes();
-                value.resize(value.len() + self.padding, b'.');
-                match random.random_bool(0.4) {
-                    true => Action::Overwrite(value.into()),
-                    false => Action::Save(value.into()),
-                }
-            }
+            0..2 => Action::Overwrite(value.into()),
+            2..4 => Action::Save(value.into()),
             4..5 => Action::Remove,
             _ => Action::Find,
         };
@@ -88,128 +66,105 @@ impl Clients {
 
     pub(crate) fn begin(
         &mut self,
+        began: Duration,
         node: NodeId,
         key: Key,
         action: Action,
     ) -> (RequestId, Operation) {
-        let request_id = RequestId(self.next);
-        self.next += 1;
-        let history = self.keys.entry(key.clone()).or_default();
-        let settled = !history.uncertain && history.pending_writes == 0;
-        let expected = history.last.clone().or(Some(None)).filter(|_| settled);
-        if let Action::Save(value) | Action::Overwrite(value) = &action {
-            history.attempted.push(value.clone());
-        }
-        if is_write(&action) {
-            history.pending_writes += 1;
-            history.writes += 1;
-            history.removed |= action == Action::Remove;
-        }
-        let (key_, action_, writes) = (key.clone(), action.clone(), history.writes);
-        let pending = Pending { key: key_, action: action_, expected, writes, node };
-        self.pending.insert(request_id, pending);
+        let request_id = RequestId(self.calls.len() as u64);
+        self.calls.push(Call { key: key.clone(), action: action.clone(), began, end: None });
+        self.pending.insert(request_id, node);
         (request_id, operation(key_id(&key, self.id_space), key, action))
     }
 
-    pub(crate) fn expected_value(&self, key: &Key) -> Option<Option<Value>> {
-        let history = &self.keys[key];
-        history.last.clone().filter(|_| !history.uncertain && history.pending_writes == 0)
+    /// Gives up the operations of a node that has stopped. Returns their number.
+    pub(crate) fn abandon(&mut self, node: NodeId) -> usize {
+        self.pending.extract_if(.., |_, at| *at == node).count()
     }
 
-    pub(crate) fn check_result(
-        &self,
-        pending: &Pending,
-        outcome: &Result<Outcome, OperationError>,
-    ) {
-        let Pending { key, action, expected, writes, .. } = pending;
-        let (name, history) = (key.escape_ascii(), &self.keys[key]);
-        if let Ok(Outcome::Found(value)) = outcome {
-            assert!(history.attempted.contains(value), "{name}: the found value was never saved");
-        }
-        let Some(expected) = expected.as_ref().filter(|_| history.writes == *writes) else {
-            return;
-        };
-        if self.guarantee < Guarantee::Always {
-            return;
-        }
-        match (action, outcome, expected) {
-            (Action::Overwrite(_), Ok(Outcome::Exists), _) => panic!("{name} is not overwritten"),
-            (Action::Find, Ok(Outcome::Found(value)), Some(expected)) => {
-                assert!(value == expected, "{name} holds another value");
-            }
-            (Action::Find | Action::Remove, Ok(Outcome::Missing), Some(_)) => {
-                panic!("{name} is missing")
-            }
-            (Action::Find, Ok(Outcome::Found(_)), None) => panic!("{name} has reappeared"),
-            (Action::Remove, Ok(Outcome::Removed), None) => panic!("{name} had no value to remove"),
-            (Action::Save(_), Ok(Outcome::Saved), Some(_)) => panic!("{name} was saved again"),
-            (Action::Save(_), Ok(Outcome::Exists), None) => panic!("{name} exists already"),
-            _ => (),
-        }
-    }
-
-    /// Records the result of an operation; `None` if its node crashed.
     pub(crate) fn end(
         &mut self,
-        pending: &Pending,
-        outcome: Option<&Result<Outcome, OperationError>>,
+        now: Duration,
+        request_id: RequestId,
+        outcome: Result<Outcome, OperationError>,
         counts: &mut EventCounts,
     ) {
-        let history = self.keys.get_mut(&pending.key).expect("the operation has begun");
-        let is_only_write = history.pending_writes == 1;
-        let change = match &pending.action {
-            Action::Save(value) | Action::Overwrite(value) => Some(Some(value.clone())),
-            Action::Remove => Some(None),
-            Action::Find | Action::Locate | Action::List { .. } => None,
-        };
-        let may_change = change.is_some();
-        history.pending_writes -= u32::from(may_change);
-        // The order of concurrent writes is unknown.
-        history.uncertain |= may_change && !is_only_write;
-        counts.count(match outcome {
-            None => "abandoned",
-            Some(Err(OperationError::Unknown)) => "unknown",
-            Some(Err(OperationError::Busy)) => "busy",
-            Some(Err(OperationError::Full)) => "full",
-            Some(Err(OperationError::NotReady)) => "not ready",
-            Some(Err(OperationError::LookupFailed)) => "lookup failed",
-            Some(Ok(Outcome::Saved)) => "saved",
-            Some(Ok(Outcome::Removed)) => "removed",
-            Some(Ok(Outcome::Exists)) => "exists",
-            Some(Ok(Outcome::Found(_))) => "found",
-            Some(Ok(Outcome::Missing)) => "missing",
-            Some(Ok(Outcome::Located | Outcome::Listed(_) | Outcome::Rejected(_))) => {
+        self.pending.remove(&request_id);
+        counts.count(match &outcome {
+            Err(OperationError::Unknown) => return counts.count("unknown"),
+            Err(OperationError::Busy) => "busy",
+            Err(OperationError::Full) => "full",
+            Err(OperationError::NotReady) => "not ready",
+            Err(OperationError::NoQuorum) => "no quorum",
+            Err(OperationError::LookupFailed) => "lookup failed",
+            Ok(Outcome::Saved) => "saved",
+            Ok(Outcome::Removed) => "removed",
+            Ok(Outcome::Exists) => "exists",
+            Ok(Outcome::Found(_)) => "found",
+            Ok(Outcome::Missing) => "missing",
+            Ok(Outcome::Located(_) | Outcome::Listed(_) | Outcome::Rejected(_)) => {
                 panic!("unexpected outcome")
             }
         });
-        match outcome {
-            None | Some(Err(OperationError::Unknown)) => history.uncertain |= may_change,
-            Some(Ok(Outcome::Saved | Outcome::Removed)) => {
-                history.saved |= matches!(change, Some(Some(_)));
-                history.last = change;
-            }
-            Some(_) => (),
-        }
+        self.calls[usize::try_from(request_id.0).expect("it is an index")].end =
+            Some((now, outcome));
     }
 
-    pub(crate) fn check_final_value(&self, key: &Key, value: Option<&Value>) {
-        let (name, history) = (key.escape_ascii(), &self.keys[key]);
-        // The parts of a partitioned ring may both accept a write.
-        let uncertain = history.uncertain || self.guarantee < Guarantee::Always;
-        let lost = value.is_none() && Guarantee::Durability <= self.guarantee;
-        assert!(!(lost && history.saved && !history.removed), "{name} is lost");
-        match (value, &history.last, uncertain) {
-            (Some(value), Some(Some(last)), false) => assert!(value == last, "{name}"),
-            (Some(_), Some(None) | None, false) => panic!("{name} should hold nothing"),
-            (Some(value), _, true) => {
-                assert!(history.attempted.contains(value), "{name}: its value was never saved");
-            }
-            (None, Some(Some(_)), false) => panic!("{name} is lost"),
-            (None, _, _) => (),
+    pub(crate) fn assert_last_succeeded(&self) {
+        let last = self.calls.last();
+        assert!(last.is_some_and(|call| matches!(call.end, Some((_, Ok(_))))), "{last:?}");
+    }
+
+    pub(crate) fn assert_linearizable(&self) {
+        for key in self.keys() {
+            let may_matter = |call: &&Call| match &call.end {
+                Some((_, result)) => result.is_ok(),
+                None => call.action != Action::Find,
+            };
+            let calls = self.calls.iter().filter(|call| call.key == key).filter(may_matter);
+            let calls: Vec<_> = calls.collect();
+            let mut placed = vec![false; calls.len()];
+            assert!(has_order(&calls, &mut placed, None, &mut BTreeSet::new()), "{calls:#?}");
         }
     }
 }
 
-fn is_write(action: &Action) -> bool {
-    matches!(action, Action::Save(_) | Action::Overwrite(_) | Action::Remove)
+/// Searches an order of the calls that are not yet placed (Wing and Gong, 1993), given the index of
+/// the call that has written the present value. A call with an unknown outcome may be left out.
+fn has_order(
+    calls: &[&Call],
+    placed: &mut [bool],
+    writer: Option<usize>,
+    seen: &mut BTreeSet<(Vec<bool>, Option<usize>)>,
+) -> bool {
+    let open: Vec<_> = (0..calls.len()).filter(|at| !placed[*at]).collect();
+    let first_end = open.iter().filter_map(|at| Some(calls[*at].end.as_ref()?.0)).min();
+    let Some(first_end) = first_end else { return true };
+    if !seen.insert((placed.to_vec(), writer)) {
+        return false;
+    }
+    let value = writer.and_then(|at| written(&calls[at].action));
+    let mut next: Vec<_> = open.into_iter().filter(|at| calls[*at].began <= first_end).collect();
+    next.sort_by_key(|at| calls[*at].end.is_none());
+    next.into_iter().any(|at| {
+        let (outcome, after) = match (&calls[at].action, value) {
+            (Action::Find, Some(value)) => (Outcome::Found(value.clone()), writer),
+            (Action::Save(_), Some(_)) => (Outcome::Exists, writer),
+            (Action::Save(_) | Action::Overwrite(_), _) => (Outcome::Saved, Some(at)),
+            (Action::Remove, Some(_)) => (Outcome::Removed, None),
+            (_, _) => (Outcome::Missing, None),
+        };
+        let fits = calls[at].end.as_ref().map_or(after != writer, |(_, it)| *it == Ok(outcome));
+        placed[at] = true;
+        let is_found = fits && has_order(calls, placed, after, seen);
+        placed[at] = false;
+        is_found
+    })
+}
+
+fn written(action: &Action) -> Option<&Value> {
+    match action {
+        Action::Save(value) | Action::Overwrite(value) => Some(value),
+        Action::Locate | Action::Find | Action::Remove | Action::List { .. } => None,
+    }
 }

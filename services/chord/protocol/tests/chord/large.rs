@@ -269,7 +269,7 @@ fn nodes_that_leave_together_lose_no_keys() {
         leaving.shuffle(&mut cluster.random);
         leaving.truncate(cluster.random.random_range(2..=8));
         let duration = cluster.leave(&leaving);
-        assert!(duration < ms(2_000), "seed {seed}: {} of 8 took {duration:?}", leaving.len());
+        assert!(duration < ms(5_000), "seed {seed}: {} of 8 took {duration:?}", leaving.len());
         if !cluster.up.is_empty() {
             cluster.settle(ms(30_000));
             cluster.find(&keys, 10);

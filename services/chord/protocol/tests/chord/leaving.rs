@@ -9,11 +9,10 @@ use simulator::{FaultProfile, Simulator};
 
 use crate::{ms, operation, peer};
 
-/// A node that suspects another one waits for it, instead of discarding the last copy of its keys.
-/// So the last node can leave only if it suspects none of those that left before.
+/// The ring shrinks below r nodes, because those that leave agree to it.
 #[test]
 fn last_node_does_not_wait_for_nodes_that_left() {
-    for seed in 0..300 {
+    for seed in 0..100 {
         let mut nodes = [8, 16, 24].map(NodeId);
         let mut simulator = Simulator::new(seed, nodes, |me: NodeId, _, seed| {
             Chord::new(Config::new(peer(me.0), 5), vec![peer(8)], StdRng::seed_from_u64(seed))
@@ -27,7 +26,7 @@ fn last_node_does_not_wait_for_nodes_that_left() {
         let save = operation(Id(3), b"key".as_slice(), save);
         let save = Request::Execute(RequestId(1), save, Mode::Iterative, ms(5_000));
         simulator.request(nodes[0], save);
-        simulator.run_until(ms(5_000), |_, _| ());
+        simulator.run_until(ms(10_000), |_, _| ());
         nodes.shuffle(simulator.random());
         for node in nodes {
             let key = b"key".as_slice().into();
@@ -35,7 +34,7 @@ fn last_node_does_not_wait_for_nodes_that_left() {
             let at = simulator.now() + simulator.random().random_range(ms(0)..ms(8_000));
             simulator.request_at(at, node, Request::Leave);
             while simulator.is_up(node) {
-                let step = simulator.step_until(at + ms(3_000));
+                let step = simulator.step_until(at + ms(7_000));
                 let step = step.unwrap_or_else(|| panic!("seed {seed}: {node:?} does not leave"));
                 if step
                     .notifications

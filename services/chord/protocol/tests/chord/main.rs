@@ -79,41 +79,28 @@ fn guarantees_hold_in(profile: &str, frequent: &[&str]) {
 fn guarantees_hold_with_crashes_and_departures() {
     guarantees_hold_in(
         "churn",
-        &[
-            "saved",
-            "removed",
-            "exists",
-            "found",
-            "missing",
-            "replicated",
-            "joined",
-            "left",
-            "killed",
-        ],
+        &["saved", "removed", "exists", "found", "missing", "elected", "joined", "left", "killed"],
     );
 }
 
 #[test]
 fn guarantees_hold_with_message_loss() {
-    guarantees_hold_in("lossy", &["saved", "not one ring", "suspected", "suspicion cleared"]);
+    guarantees_hold_in("lossy", &["saved", "unknown", "killed", "suspicion cleared"]);
 }
 
 #[test]
 fn guarantees_hold_with_partitions() {
-    guarantees_hold_in(
-        "partitioned",
-        &["saved", "partitioned", "not one ring", "suspected", "suspicion cleared"],
-    );
+    guarantees_hold_in("partitioned", &["saved", "no quorum", "killed", "not one ring"]);
 }
 
 #[test]
 fn guarantees_hold_with_suspended_nodes() {
-    guarantees_hold_in("paused", &["saved", "suspected", "suspicion cleared", "not one ring"]);
+    guarantees_hold_in("paused", &["saved", "killed", "suspicion cleared", "not one ring"]);
 }
 
 #[test]
 fn guarantees_hold_with_all_faults() {
-    guarantees_hold_in("harsh", &["saved", "crashed", "suspected", "counted", "not one ring"]);
+    guarantees_hold_in("harsh", &["saved", "killed", "suspected", "counted", "not one ring"]);
 }
 
 #[test]

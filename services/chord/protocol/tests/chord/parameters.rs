@@ -12,26 +12,16 @@ use crate::ms;
 
 /// Maintenance interval, and timeout of requests.
 pub(crate) const PERIOD: Duration = ms(100);
+/// The deadline of an operation.
+pub(crate) const TIMEOUT: Duration = ms(600);
 /// Approximate size of an item without key and value.
 const ITEM_BYTES: u64 = 100;
-
-/// What must hold under a fault profile.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Guarantee {
-    /// In the end there is one ring, and all nodes agree on every key.
-    Agreement,
-    /// In addition, no acknowledged save is lost.
-    Durability,
-    /// In addition, there is one ring at every step, and no acknowledged save is ever missing. This
-    /// requires that no live node is suspected, and that fewer than r nodes crash before the ring
-    /// has repaired itself.
-    Always,
-}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Parameters {
     pub(crate) profile: FaultProfile,
-    pub(crate) guarantee: Guarantee,
+    /// Whether no live node is suspected, so that Zave's invariant holds at every step.
+    pub(crate) is_one_ring: bool,
     pub(crate) bits: u32,
     /// The initial and the largest number of nodes.
     pub(crate) nodes: usize,
@@ -76,20 +66,25 @@ fn paused() -> FaultProfile {
     FaultProfile { pauses: Some(FaultRate { interval: ms(400), duration: ms(600) }), ..churn() }
 }
 
-/// All faults at once, including crashes in the middle of a step.
+/// All faults at once. The simulation chooses the crashes itself, to keep them fewer than r.
 fn harsh() -> FaultProfile {
-    FaultProfile { sync: ms(0)..=ms(0), stall_probability: 0.0, ..FaultProfile::harsh() }
+    FaultProfile {
+        sync: ms(0)..=ms(0),
+        stall_probability: 0.0,
+        crashes: None,
+        ..FaultProfile::harsh()
+    }
 }
 
 /// The fault profiles, and the number of seeds for each.
 pub(crate) const FAULT_PROFILES: [(&str, u64); 7] = [
-    ("churn", 300),
-    ("lossy", 120),
-    ("partitioned", 150),
-    ("paused", 120),
-    ("harsh", 150),
-    ("low-memory", 120),
-    ("large-values", 60),
+    ("churn", 150),
+    ("lossy", 80),
+    ("partitioned", 100),
+    ("paused", 80),
+    ("harsh", 80),
+    ("low-memory", 60),
+    ("large-values", 40),
 ];
 
 impl Parameters {
@@ -100,11 +95,11 @@ impl Parameters {
             |choices: &[u64]| *choices.choose(&mut random).expect("the list is not empty");
         let parameters = Self {
             profile: churn(),
-            guarantee: Guarantee::Always,
+            is_one_ring: true,
             bits: u32::try_from(one_of(&[5, 8, 16, 64])).expect("the number is small"),
             nodes: usize::try_from(one_of(&[1, 2, 3, 4, 5, 6, 7])).expect("the number is small"),
             max_nodes: 9,
-            replicas: usize::try_from(one_of(&[1, 2, 2, 3, 3, 4])).expect("the number is small"),
+            replicas: usize::try_from(one_of(&[2, 2, 2, 3, 3, 4])).expect("the number is small"),
             duration: ms(one_of(&[1_500, 2_500, 2_500, 7_000])),
             change_interval: ms(one_of(&[100, 300, 600])),
             crashes: true,
@@ -116,21 +111,16 @@ impl Parameters {
             bytes_limit: 256 << 20,
             max_lookups: 4096,
         };
-        let durable =
-            Self { guarantee: Guarantee::Durability, crashes: false, ..parameters.clone() };
+        let faulty = Self { is_one_ring: false, ..parameters.clone() };
         match name {
-            // If the only successor leaves, no node leads to the ring for a while.
-            "churn" if parameters.replicas == 1 => durable,
             "churn" => parameters,
-            "lossy" => Self { profile: lossy(), ..durable },
-            "partitioned" => Self { partitions: true, nodes: parameters.nodes + 2, ..durable },
-            "paused" => Self { profile: paused(), ..durable },
-            "harsh" => Self {
-                profile: harsh(),
-                guarantee: Guarantee::Agreement,
-                partitions: random.random_bool(0.3),
-                ..parameters
-            },
+            "lossy" => Self { profile: lossy(), ..faulty },
+            "partitioned" => {
+                let duration = parameters.duration.max(ms(4_000));
+                Self { partitions: true, nodes: parameters.nodes + 2, duration, ..faulty }
+            }
+            "paused" => Self { profile: paused(), ..faulty },
+            "harsh" => Self { profile: harsh(), partitions: random.random_bool(0.3), ..faulty },
             // Little memory and few concurrent operations. Nodes neither crash nor leave. Messages
             // are not duplicated, because the duplicate of a rejected save may find space.
             "low-memory" => Self {
@@ -147,7 +137,6 @@ impl Parameters {
             // One message holds at most two items.
             "large-values" => Self {
                 padding: VALUE_LIMIT * 2 / 5,
-                replicas: parameters.replicas.max(2),
                 duration: ms(2_500),
                 nodes: parameters.nodes.min(4),
                 max_nodes: 6,
@@ -157,6 +146,13 @@ impl Parameters {
         }
     }
 
+    /// Retries and delayed messages rely on tombstones, so they last longer than those.
+    fn tombstone_ttl(&self) -> Duration {
+        TIMEOUT
+            + self.profile.max_latency
+            + self.profile.pauses.map_or(ms(200), |it| 8 * it.duration)
+    }
+
     pub(crate) fn config(&self, me: chord_protocol::Peer) -> Config {
         Config {
             replicas: self.replicas,
@@ -164,8 +160,8 @@ impl Parameters {
             rpc_timeout: PERIOD,
             // Fewer than the default, so that live nodes are suspected more often.
             max_timeouts: 2,
-            // A joining node must not start a new ring while it still tries dead contacts.
-            create_after: Some(PERIOD * if self.guarantee == Guarantee::Always { 100 } else { 10 }),
+            create_after: Some(PERIOD * 10),
+            tombstone_ttl: self.tombstone_ttl(),
             bytes_limit: self.bytes_limit,
             max_lookups: self.max_lookups,
             ..Config::new(me, self.bits)

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use chord_protocol::{Chord, Id, IdSpace, Interval, Invariants, Key, Member};
+use chord_protocol::{Chord, Id, IdSpace, Interval, Invariants, Key, Member, Voter};
+use protocol::Protocol as _;
 
 pub(crate) struct RingChecker<'a> {
-    replicas: usize,
+    group_size: usize,
     members: BTreeMap<Id, &'a Chord>,
     invariants: Invariants<'a>,
 }
@@ -19,6 +20,7 @@ impl<'a> RingChecker<'a> {
     ) -> Self {
         let members = nodes.filter(|node| node.is_member()).map(|node| (node.me().id, node));
         let members: BTreeMap<Id, &Chord> = members.collect();
+        let (group_size, replicas) = (2 * replicas - 1, 2 * replicas - 2);
         let member = |chord: &&'a Chord| {
             let (node, predecessor) = (chord.me(), chord.predecessor());
             let own = Interval::new(predecessor.unwrap_or(node).id, node.id);
@@ -26,7 +28,7 @@ impl<'a> RingChecker<'a> {
             Member { node, predecessor, successors, replicas, ready }
         };
         let invariants = Invariants::new(id_space, members.values().map(member));
-        Self { replicas, members, invariants }
+        Self { group_size, members, invariants }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -37,10 +39,23 @@ impl<'a> RingChecker<'a> {
         to_result(&self.invariants.one_ring())
     }
 
-    /// Every member knows its neighbours and serves its interval.
+    pub(crate) fn has_successors(&self) -> Result<(), String> {
+        to_result(&self.invariants.successors())
+    }
+
+    /// Every member knows its neighbours, and serves its interval with a full group of members.
     pub(crate) fn is_linked(&self) -> Result<(), String> {
-        to_result(&self.invariants.successors())?;
-        to_result(&self.invariants.owners())
+        self.has_successors()?;
+        to_result(&self.invariants.owners())?;
+        let views: BTreeMap<_, _> = self.members.iter().map(|(id, it)| (*id, it.view())).collect();
+        let runs = |voter: &&Voter| {
+            views.get(&voter.peer.id).is_some_and(|view| view.incarnation == voter.incarnation)
+        };
+        let size = self.group_size.min(self.len());
+        match views.values().find(|view| view.group.iter().filter(runs).count() != size) {
+            Some(view) => Err(format!("{:?} has the group {:?}", view.node, view.group)),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn is_ideal(&self) -> Result<(), String> {
@@ -50,17 +65,12 @@ impl<'a> RingChecker<'a> {
     }
 
     /// Whether exactly the responsible node and its successors store the key, with the same value.
-    /// A node without space may lack a replica.
     pub(crate) fn is_replicated(&self, id: Id, key: &Key) -> Result<(), String> {
         let clockwise = self.members.range(id..).chain(self.members.range(..id));
         let value = clockwise.clone().find_map(|(_, node)| node.value(id, key));
-        let full = |at: usize, node: &Chord| {
-            let view = protocol::Protocol::view(node);
-            at > 0 && node.value(id, key).is_none() && 2 * view.bytes_limit <= view.bytes
-        };
         let violation = clockwise.enumerate().find(|(at, (_, node))| {
-            let expected = value.filter(|_| *at <= self.replicas);
-            node.value(id, key) != expected && !full(*at, node)
+            let expected = value.filter(|_| *at < self.group_size);
+            node.value(id, key) != expected
         });
         let Some((at, (node, chord))) = violation else { return Ok(()) };
         let stores = if chord.value(id, key).is_some() { "stores" } else { "does not store" };

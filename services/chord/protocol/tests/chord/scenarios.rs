@@ -3,7 +3,8 @@
 //! | command | what it does |
 //! |---|---|
 //! | `request n24 save 1 Kazan@22 text` | saves a key with the id 22, as request id 1 |
-//! | `request n24 find 2 Kazan@22` | finds a key; `remove` removes it |
+//! | `request n24 find 2 Kazan@22` | finds a key; also `remove` and `overwrite` |
+//! | `request n24 forget 8` | gives up the votes of n8 |
 //! | `request n24 list 1 K 2` | lists 2 keys that begin with K; `after=Kazan@22` continues |
 //! | … `mode=recursive` | nodes forward the lookup |
 //! | `request n24 locate 3 7` | finds the node that is responsible for an id |
@@ -11,12 +12,12 @@
 //! | `ring` | prints the neighbours and the interval of each node |
 //! | `fingers n24` | prints its fingers |
 //! | `replicas Kazan@22` | prints the nodes that store a key |
-//! | `quiet`, `events`, `lookups`, `counts` | selects the output; `events` at first |
+//! | `quiet`, `events`, `results`, `lookups`, `votes`, `counts` | selects the output |
 //! | `lookups n24` | … of this node only |
 //!
-//! Ids have 5 bits, and each key has two replicas besides the responsible node. The first node
-//! starts the ring, and later ones join through n24, or n24 through n8. n1 has little memory. Long
-//! request ids are numbered in the order in which they appear: `#p1`.
+//! Ids have 5 bits, and r is 2: a group has three nodes, and a write needs two of them. n24 starts
+//! the ring, and the other nodes join through it. n0 and n29 know only each other. n1 has little
+//! memory. Long request ids are numbered in the order in which they appear: `#p1`.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -35,7 +36,7 @@ use crate::{ms, operation, peer};
 type ScriptResult<T> = Result<T, Box<dyn Error>>;
 
 const BITS: u32 = 5;
-/// Has space for one short key, and for two more as replicas.
+/// Has space for one short key.
 const SMALL_NODE: NodeId = NodeId(1);
 const TIMEOUT: Duration = ms(3_000);
 
@@ -58,7 +59,10 @@ impl Scenario for ChordScript {
         let bytes_limit = if me == SMALL_NODE { 100 } else { config.bytes_limit };
         let create_after = Some(ms(1_000));
         let config = Config { replicas: 2, create_after, bytes_limit, ..config };
-        let contacts = vec![peer(24), peer(8)];
+        let contacts = match me.0 {
+            0 | 29 => vec![peer(0), peer(29)],
+            _ => vec![peer(24)],
+        };
         Chord::new(config, contacts, StdRng::seed_from_u64(seed))
     }
 
@@ -66,6 +70,10 @@ impl Scenario for ChordScript {
         let verb = words.next_pos().ok_or("missing operation")?.to_owned();
         if verb == "leave" {
             return Ok(Request::Leave);
+        }
+        if verb == "forget" {
+            let id = words.next_pos().ok_or("missing id")?;
+            return Ok(Request::Forget(vec![Id(id.parse()?)]));
         }
         let request_id = RequestId(words.next_pos().ok_or("missing request id")?.parse()?);
         let mode = match words.take_key("mode") {
@@ -83,6 +91,9 @@ impl Scenario for ChordScript {
             "locate" => Action::Locate,
             "find" => Action::Find,
             "remove" => Action::Remove,
+            "overwrite" => {
+                Action::Overwrite(words.next_pos().ok_or("missing value")?.to_owned().into())
+            }
             "save" => Action::Save(words.next_pos().ok_or("missing value")?.to_owned().into()),
             "list" => {
                 let limit = words.next_pos().ok_or("missing limit")?.parse()?;
@@ -100,7 +111,7 @@ impl Scenario for ChordScript {
         words: &mut ArgumentConsumer<'_>,
     ) -> ScriptResult<bool> {
         match name {
-            "quiet" | "events" | "lookups" | "counts" => {
+            "quiet" | "results" | "votes" | "events" | "lookups" | "counts" => {
                 self.shown = name.to_owned();
                 self.only = words.next_pos().map(str::to_owned);
             }
@@ -162,6 +173,8 @@ impl ChordScript {
             "quiet" => false,
             // Includes the lookups that nodes make for themselves.
             "lookups" => has(&events) || has(&lookups),
+            "results" => has(&["Completed(", " request ", " ! "]),
+            "votes" => has(&["Vote(", "Compare(", "Elected"]),
             "counts" => has(&["MemberCount", "Counted", "OffRing"]),
             _ => has(&events),
         }

@@ -1,12 +1,17 @@
 //! Simulates a ring under random faults: nodes join, leave, crash, and are suspended or
 //! partitioned, and messages are lost, while clients save, find and remove keys.
+//!
+//! Under all faults: the operations on each key are linearizable, the terms of an id grow, and no
+//! group is too small for r copies. After the faults, the ring and every key recover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
-use chord_protocol::{Chord, Event, Id, IdSpace, Key, Mode, Notification, Outcome, Request};
-use protocol::NodeId;
+use chord_protocol::{
+    Action, Chord, Event, Id, IdSpace, Interval, Key, Mode, Notification, Outcome, Request,
+};
+use protocol::{NodeId, Protocol as _};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
@@ -14,17 +19,12 @@ use simulator::{FaultProfile, Simulator, Step};
 
 use crate::clients::{Clients, key_id};
 use crate::event_counts::EventCounts;
-use crate::parameters::{Guarantee, PERIOD, Parameters};
+use crate::parameters::{PERIOD, Parameters, TIMEOUT};
 use crate::ring_checker::RingChecker;
 use crate::{ms, peer};
 
-/// Time after crashes or departures until others may follow, because keys must be replicated again.
-const REPAIR_TIME: Duration = ms(3_000);
-/// Time after a single departure until all nodes have removed the node from their lists.
-const LEAVE_TIME: Duration = ms(600);
 /// Time limit for the recovery after the last fault.
 const RECOVERY_LIMIT: Duration = ms(25_000);
-const TIMEOUT: Duration = ms(2_000);
 /// Average duration of a partition, and of the time between two.
 const PARTITION_TIME: Duration = ms(1_500);
 
@@ -40,10 +40,13 @@ pub(crate) struct Simulation {
     change_at: Duration,
     partition_change_at: Duration,
     partitioned: bool,
-    /// When nodes last crashed, and last left.
-    last_crash: Option<Duration>,
-    last_leave: Option<Duration>,
-    last_join: Duration,
+    /// How many more nodes may crash before the ring has recovered.
+    crashes_left: usize,
+    /// The smallest size of the ring since it last recovered, not counting crashes.
+    promised_size: usize,
+    check_at: Duration,
+    /// The intervals and terms of all elections.
+    terms: Vec<(Interval, u64)>,
     clients: Clients,
     /// Members and their successors at the last check of the invariant.
     seen: BTreeMap<NodeId, Vec<Id>>,
@@ -93,10 +96,11 @@ impl Simulation {
             change_at: ms(0),
             partition_change_at: ms(0),
             partitioned: false,
-            last_crash: None,
-            last_leave: None,
-            last_join: ms(0),
-            clients: Clients::new(id_space, parameters.guarantee, parameters.padding),
+            crashes_left: 0,
+            promised_size: 1,
+            check_at: ms(0),
+            terms: Vec::new(),
+            clients: Clients::new(id_space, parameters.padding),
             seen: BTreeMap::new(),
             trace_to: None,
             counts: EventCounts::default(),
@@ -166,7 +170,7 @@ impl Simulation {
             None => self.seen.remove(&node),
         };
         let state = self.ring().is_one_ring();
-        if Guarantee::Always <= self.parameters.guarantee {
+        if self.parameters.is_one_ring {
             state.unwrap_or_else(|problem| panic!("{problem}"));
         } else if state.is_err() {
             self.counts.count("not one ring");
@@ -177,6 +181,10 @@ impl Simulation {
         let now = self.simulator.now();
         if self.parameters.partitions && self.partition_change_at <= now {
             self.toggle_partition();
+        }
+        if self.check_at <= now {
+            self.check_at = now + 2 * PERIOD;
+            self.allow_crashes_if_recovered();
         }
         if now < self.change_at {
             return;
@@ -191,68 +199,51 @@ impl Simulation {
                     self.start(node);
                 }
             }
-            5..8 if self.parameters.leaves
-                && self.is_quiet_since(self.last_crash)
-                && self.may_leave() =>
-            {
-                self.request_leave();
-            }
-            8.. if self.may_kill() => self.kill(None),
+            5..8 if self.parameters.leaves && self.may_leave() => self.request_leave(),
+            8.. => self.kill(None),
             _ => (),
         }
     }
 
-    fn is_quiet_since(&self, at: Option<Duration>) -> bool {
-        at.is_none_or(|at| at + REPAIR_TIME <= self.simulator.now())
+    /// Fewer than r nodes crash between two recoveries, and one node survives.
+    fn allow_crashes_if_recovered(&mut self) {
+        let ring = self.ring();
+        if self.leaving.is_empty() && ring.is_linked().is_ok() {
+            self.promised_size = ring.len();
+            self.crashes_left = self.parameters.replicas.min(self.promised_size).saturating_sub(1);
+        }
     }
 
-    fn may_kill(&self) -> bool {
-        let quiet = self.is_quiet_since(self.last_crash) && self.is_quiet_since(self.last_leave);
-        self.parameters.crashes && quiet && self.leaving.is_empty()
-    }
-
-    /// A departure affects the nodes that still refer to the leaving one like a crash.
+    /// For Zave's invariant, a departure is like a crash.
     fn may_leave(&self) -> bool {
-        let before = self.last_leave.map_or(ms(0), |at| at + LEAVE_TIME);
-        self.leaving.is_empty() && before <= self.simulator.now()
+        self.leaving.is_empty() && self.ring().is_linked().is_ok()
     }
 
     fn request_leave(&mut self) {
-        // A node that is alone, or suspects all others, has no successor for its keys.
-        let alone = |node: &NodeId| {
-            let node = self.simulator.node(*node);
-            node.is_none_or(|node| node.is_member() && node.successors().is_empty())
-        };
-        let nodes = self.up.difference(&self.leaving).copied();
-        let nodes = nodes.filter(|node| !alone(node)).collect::<Vec<_>>();
-        if nodes.len() < 2 || self.ring().len() < 2 {
+        self.allow_crashes_if_recovered();
+        let nodes = self.up.iter().copied().collect::<Vec<_>>();
+        let size = self.ring().len();
+        let Some(node) = nodes.choose(&mut self.random).copied().filter(|_| 1 < size) else {
             return;
-        }
-        let Some(node) = nodes.choose(&mut self.random).copied() else { return };
+        };
+        self.promised_size = self.promised_size.saturating_sub(1).max(1);
+        self.crashes_left = match self.parameters.is_one_ring {
+            true => 0,
+            false => self.crashes_left.min(self.promised_size - 1),
+        };
         self.leaving.insert(node);
         self.simulator.request(node, Request::Leave);
     }
 
-    /// Crashes fewer than r nodes at once, often consecutive ones, starting with `named` if given.
+    /// Crashes some nodes at once, often consecutive ones, starting with `named` if given.
     fn kill(&mut self, named: Option<NodeId>) {
         let members = self.simulator.nodes().filter(|(_, node)| node.is_member());
         let members = members.map(|(node, _)| node).collect::<Vec<_>>();
-        let max_crashes = self.parameters.replicas.min(members.len()).saturating_sub(1);
-        // In a small ring every node has a replica, so a new node must have received its replicas.
-        let small = members.len() <= self.parameters.replicas + 1;
-        // Members that joined a small ring must have learned of their other successors.
-        let required =
-            self.parameters.replicas.min(members.len() - usize::from(!members.is_empty()));
-        let knows_successors = |node: &NodeId| {
-            self.simulator.node(*node).is_some_and(|node| required <= node.successors().len())
-        };
-        let too_early = small
-            && (self.simulator.now() < self.last_join + LEAVE_TIME
-                || !self.clients.keys().all(|key| self.is_replicated(key)));
-        if max_crashes == 0 || too_early || !members.iter().all(knows_successors) {
+        if !self.parameters.crashes || self.crashes_left == 0 || members.is_empty() {
             return;
         }
-        let count = self.random.random_range(1..=max_crashes);
+        let count = self.random.random_range(1..=self.crashes_left);
+        self.crashes_left -= count;
         let named = members.iter().position(|member| Some(*member) == named);
         let first = named.unwrap_or_else(|| self.random.random_range(0..members.len()));
         let consecutive = named.is_some() || self.random.random_bool(0.7);
@@ -263,21 +254,32 @@ impl Simulation {
             if self.up.remove(&node) {
                 self.counts.count("killed");
                 self.simulator.crash(node);
-                self.last_crash = Some(self.simulator.now());
+                self.leaving.remove(&node);
                 self.on_node_stopped(node);
             }
         }
     }
 
-    /// Partitions a random group from the other nodes, or heals the partition.
+    /// Partitions a random group from the other nodes, or heals the partition. Some partitions
+    /// block only one direction, or leave a bridge.
     fn toggle_partition(&mut self) {
         let shortest = if self.partitioned { ms(0) } else { PARTITION_TIME };
         self.partition_change_at =
             self.simulator.now() + shortest + self.random.random_range(ms(0)..=PARTITION_TIME);
         self.partitioned = !self.partitioned;
         if self.partitioned {
-            let group = self.up.iter().copied().filter(|_| self.random.random());
-            self.simulator.partition(group.collect::<Vec<_>>());
+            let mut nodes = self.pool.clone();
+            nodes.shuffle(&mut self.random);
+            let kind = self.random.random_range(0..4);
+            nodes.pop_if(|_| kind == 0);
+            let (left, right) = nodes.split_at(self.random.random_range(1..nodes.len()));
+            for (from, to) in left.iter().flat_map(|from| right.iter().map(move |to| (*from, *to)))
+            {
+                self.simulator.partition_one_way(from, to);
+                if kind != 1 {
+                    self.simulator.partition_one_way(to, from);
+                }
+            }
             self.counts.count("partitioned");
         } else {
             self.simulator.heal_all_links();
@@ -286,9 +288,7 @@ impl Simulation {
 
     /// A node has stopped, so its pending requests have failed.
     fn on_node_stopped(&mut self, node: NodeId) {
-        let abandoned = self.clients.pending.extract_if(.., |_, pending| pending.node == node);
-        for (_, pending) in abandoned.collect::<Vec<_>>() {
-            self.clients.end(&pending, None, &mut self.counts);
+        for _ in 0..self.clients.abandon(node) {
             self.start_operation();
         }
         self.check_invariant(node);
@@ -301,8 +301,12 @@ impl Simulation {
         let (key, action) = self.clients.random_operation(&mut self.random);
         let at =
             self.simulator.now() + self.random.random_range(ms(0)..=self.parameters.think_time);
+        self.request(at, node, key, action);
+    }
+
+    fn request(&mut self, at: Duration, node: NodeId, key: Key, action: Action) {
         let mode = if self.random.random() { Mode::Recursive } else { Mode::Iterative };
-        let (request_id, operation) = self.clients.begin(node, key, action);
+        let (request_id, operation) = self.clients.begin(at, node, key, action);
         self.simulator.request_at(at, node, Request::Execute(request_id, operation, mode, TIMEOUT));
     }
 
@@ -311,20 +315,15 @@ impl Simulation {
         for notification in step.notifications {
             match notification {
                 Notification::Completed(request_id, outcome) => {
-                    let Some(pending) = self.clients.pending.remove(&request_id) else { continue };
                     let owner = outcome.as_ref().ok().map(|completed| completed.owner.node());
                     let outcome = outcome.map(|completed| completed.outcome);
-                    self.clients.check_result(&pending, &outcome);
-                    self.clients.end(&pending, Some(&outcome), &mut self.counts);
+                    let changed = matches!(outcome, Ok(Outcome::Saved | Outcome::Removed));
+                    self.clients.end(step.now, request_id, outcome, &mut self.counts);
                     if with_faults {
                         self.start_operation();
                     }
                     // An acknowledged write must survive a crash of the node that executed it.
-                    let changed = matches!(outcome, Ok(Outcome::Saved | Outcome::Removed));
-                    if changed {
-                        self.check_replicas(&pending.key);
-                    }
-                    if with_faults && changed && self.may_kill() && self.random.random_bool(0.2) {
+                    if with_faults && changed && self.random.random_bool(0.1) {
                         self.kill(owner);
                     }
                 }
@@ -332,45 +331,31 @@ impl Simulation {
                     self.counts.count("left");
                     self.leaving.remove(&node);
                     self.up.remove(&node);
-                    self.last_leave = Some(self.simulator.now());
                     self.simulator.crash(node);
                     self.on_node_stopped(node);
                 }
-                Notification::Joined(_) => {
-                    self.counts.count("joined");
-                    self.last_join = self.simulator.now();
+                Notification::Joined(_) => self.counts.count("joined"),
+                Notification::Event(Event::Elected { interval, term, group }) => {
+                    self.check_election(node, interval, term, group.len());
                 }
                 Notification::Event(event) => self.count_event(&event),
             }
         }
         self.check_invariant(node);
-        if step.crashed {
-            // The simulator restarts the node, which no longer knows that it was leaving.
-            self.counts.count("crashed");
-            self.leaving.remove(&node);
-            self.on_node_stopped(node);
-        }
     }
 
-    /// Checks that an acknowledged write has enough replicas, unless the ring is changing.
-    fn check_replicas(&mut self, key: &Key) {
-        let now = self.simulator.now();
-        let is_stable = self.is_quiet_since(self.last_crash)
-            && self.may_leave()
-            && self.last_join + LEAVE_TIME <= now
-            && self.parameters.guarantee == Guarantee::Always;
-        if is_stable {
-            assert!(self.is_replicated(key), "{} is on too few nodes", key.escape_ascii());
-            self.counts.count("replicated");
-        }
-    }
-
-    fn is_replicated(&self, key: &Key) -> bool {
-        let Some(last) = self.clients.expected_value(key) else { return true };
-        let id = key_id(key, self.id_space);
-        let has_value = |(_, node): &(NodeId, &Chord)| node.value(id, key) == last.as_ref();
-        let holders = self.simulator.nodes().filter(has_value).count();
-        self.parameters.replicas.min(self.ring().len()) <= holders
+    /// The terms of an id grow in real time, and a write gets the promised number of copies.
+    fn check_election(&mut self, node: NodeId, interval: Interval, term: u64, group_size: usize) {
+        self.counts.count("elected");
+        let overlaps = |other: Interval| {
+            interval.contains(other.to, self.id_space) || other.contains(interval.to, self.id_space)
+        };
+        let later =
+            self.terms.iter().find(|(other, its_term)| overlaps(*other) && term <= *its_term);
+        assert_eq!(later, None, "{node:?} serves {interval:?} in term {term}");
+        self.terms.push((interval, term));
+        let copies = self.parameters.replicas.min(self.promised_size);
+        assert!(copies <= group_size, "{node:?} serves {interval:?} with {group_size} nodes");
     }
 
     fn count_event(&mut self, event: &Event) {
@@ -378,7 +363,7 @@ impl Simulation {
             Event::RingCreated => "created",
             Event::Suspected(_) => "suspected",
             Event::SuspicionCleared(_) => "suspicion cleared",
-            Event::Ready(_) => "ready",
+            Event::Elected { .. } => "elected",
             Event::Counted(_) => "counted",
             Event::OffRing => "off ring",
             Event::Predecessor(_) | Event::Successor(_) => return,
@@ -403,29 +388,32 @@ impl Simulation {
             );
             self.run_until(self.simulator.now() + PERIOD, false);
         }
-        let totals = self.simulator.nodes().map(|(_, node)| protocol::Protocol::view(node).totals);
+        let totals = self.simulator.nodes().map(|(_, node)| node.view().totals);
         let repaired = totals.map(|totals| totals.repaired).sum();
         self.counts.count_many("repaired", repaired);
-        for key in self.clients.keys() {
-            // All nodes that have the key agree on its value.
-            let members = self.simulator.nodes().filter(|(_, node)| node.is_member());
-            let id = key_id(key, self.id_space);
-            let value = members.map(|(_, node)| node).find_map(|node| node.value(id, key));
-            self.clients.check_final_value(key, value);
+        let nodes = self.up.iter().copied().collect::<Vec<_>>();
+        for (key, node) in self.clients.keys().into_iter().zip(nodes.into_iter().cycle()) {
+            self.request(self.simulator.now(), node, key, Action::Find);
+            while !self.clients.pending.is_empty() {
+                self.run_until(self.simulator.now() + ms(10), false);
+            }
+            self.clients.assert_last_succeeded();
         }
+        self.clients.assert_linearizable();
     }
 
     fn has_recovered(&self) -> Result<(), String> {
         let ring = self.ring();
         ring.is_one_ring()?;
         ring.is_ideal()?;
-        let up = self.up.len() - self.leaving.len();
+        let up = self.up.len();
         if ring.len() != up {
             return Err(format!("{} members, {up} nodes are up", ring.len()));
         }
         if !self.clients.pending.is_empty() {
             return Err(format!("{} operations are still pending", self.clients.pending.len()));
         }
-        self.clients.keys().try_for_each(|key| ring.is_replicated(key_id(key, self.id_space), key))
+        let keys = self.clients.keys();
+        keys.iter().try_for_each(|key| ring.is_replicated(key_id(key, self.id_space), key))
     }
 }

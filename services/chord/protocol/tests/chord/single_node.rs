@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Body, Chord, Config, Content, Fingerprint, HOPS_LIMIT, Hop, Id, Interval, Item, Key,
-    MemberCount, Message, Mode, NodeInfo, Notification, OperationError, Outcome, Page, Peer,
-    PeerRequest, PeerResponse, Reason, Rejection, Request, Route, Timer, Version, WriteId,
+    Action, Attempt, Body, Chord, Config, Content, Fingerprint, HOPS_LIMIT, Hop, Id, Interval,
+    Item, Key, MemberCount, Message, Mode, NodeInfo, Notification, OperationError, Outcome, Peer,
+    PeerRequest, PeerResponse, Proposal, Reason, Rejection, Request, Route, Step, Timer, Timestamp,
+    Version, Vote, WriteId,
 };
 use protocol::{Effect, Input, Outbox, Protocol as _, RequestId, Trace};
 use rand::SeedableRng as _;
@@ -14,6 +15,8 @@ use rand::rngs::StdRng;
 use crate::{ms, operation, peer};
 
 const BITS: u32 = 16;
+/// The time of another node.
+const TIME: Timestamp = Timestamp { term: 1, counter: 0 };
 
 /// A node, and what it has sent, armed and reported.
 struct TestNode {
@@ -25,6 +28,8 @@ struct TestNode {
     notifications: Vec<Notification>,
     routes: Vec<Route>,
     counts: Vec<MemberCount>,
+    /// The timeout of the last request.
+    timeout: Duration,
 }
 
 impl TestNode {
@@ -40,6 +45,7 @@ impl TestNode {
             notifications: Vec::new(),
             routes: Vec::new(),
             counts: Vec::new(),
+            timeout: ms(0),
         };
         test.handle(Input::Start);
         test
@@ -65,7 +71,12 @@ impl TestNode {
                 Effect::Send(_, Message { body: Body::Count(count), .. }) => {
                     self.counts.push(count);
                 }
-                Effect::Arm(timer, _) => self.timers.push(timer),
+                Effect::Arm(timer, after) => {
+                    self.timers.push(timer);
+                    if let Timer::Rpc(_) = timer {
+                        self.timeout = after;
+                    }
+                }
                 Effect::Notify(notification) => self.notifications.push(notification),
                 Effect::Send(..) | Effect::Disarm(_) | Effect::Persist(_) => (),
             }
@@ -80,7 +91,7 @@ impl TestNode {
 
     fn receive(&mut self, from: u64, body: Body) {
         let (from, to) = (peer(from), self.node.me().clone());
-        self.handle(Input::Message(from.node(), Message { from, to, body }));
+        self.handle(Input::Message(from.node(), Message { from, to, ring: None, body }));
     }
 
     fn receive_request(&mut self, from: u64, request_id: u64, request: PeerRequest) {
@@ -97,11 +108,46 @@ impl TestNode {
         self.receive(from, Body::Response { request_id, response });
     }
 
-    /// Makes node 24 respond that it has the same keys. Returns the interval now served.
-    fn finish_comparison(&mut self) -> Option<Interval> {
-        self.requests.retain(|(.., request)| matches!(request, PeerRequest::Compare { .. }));
-        self.respond(24, PeerResponse::Compared(None));
-        self.node.ready()
+    /// Grants all votes, and reports that all replicas are equal.
+    fn agree(&mut self) {
+        let me = self.node.me().clone();
+        let rest = self.node.successors()[1..].to_vec();
+        while let Some((from, request_id, request)) = self.requests.pop() {
+            let info = member_info(Some(me.clone()), rest.clone());
+            let response = match request {
+                PeerRequest::Notify => PeerResponse::Info(info),
+                PeerRequest::Compare { .. } => PeerResponse::Compared(None),
+                PeerRequest::Vote { .. } => granted(info),
+                PeerRequest::GetInfo
+                | PeerRequest::NextHop { .. }
+                | PeerRequest::Execute { .. }
+                | PeerRequest::GetAssignments(_)
+                | PeerRequest::Replicate(..)
+                | PeerRequest::Reconcile(..)
+                | PeerRequest::Leave { .. } => continue,
+            };
+            self.receive(from.id.0, Body::Response { request_id, response });
+        }
+    }
+
+    /// Sends a step of another node's election for the ids from 2 to 8. Returns whether it agrees.
+    fn vote(&mut self, term: u64, step: Step) -> bool {
+        let (interval, proposal) = (Interval::new(Id(1), Id(8)), Proposal { term, candidate: 8 });
+        self.receive_request(8, 1, PeerRequest::Vote { interval, proposal, step });
+        matches!(self.responses.pop(), Some(PeerResponse::Voted(Vote { is_granted: true, .. })))
+    }
+
+    /// Sends an item under the proposal of another node. Returns whether it is stored.
+    fn replicate(&mut self, term: u64, id: u64) -> bool {
+        let write = WriteId { origin: Id(24), request_id: RequestId(3) };
+        let (version, content) = (Version { time: TIME, write }, Content::Value("value".into()));
+        let item = Item { id: Id(id), key: "key".into(), version, content };
+        self.receive_request(
+            8,
+            1,
+            PeerRequest::Replicate(Proposal { term, candidate: 8 }, vec![item]),
+        );
+        self.responses.pop() == Some(PeerResponse::Replicated)
     }
 
     /// Times out all pending requests.
@@ -118,9 +164,14 @@ impl TestNode {
     }
 
     fn execute(&mut self, from: u64, request_id: u64, action: Action) {
+        self.execute_since(self.node.view().term, from, request_id, action);
+    }
+
+    fn execute_since(&mut self, term: u64, from: u64, request_id: u64, action: Action) {
         let operation = operation(Id(12), b"key".as_slice(), action);
         let write = WriteId { origin: Id(from), request_id: RequestId(request_id) };
-        self.receive_request(from, request_id, PeerRequest::Execute { write, operation });
+        let attempt = Some(Attempt { write, since: Timestamp { term, counter: 0 } });
+        self.receive_request(from, request_id, PeerRequest::Execute { attempt, operation });
     }
 
     fn member(me: u64, before: u64, after: u64) -> Self {
@@ -139,7 +190,8 @@ impl TestNode {
         assert_eq!(test.node.predecessor(), Some(&peer(before)));
         let ids = test.node.successors().iter().map(|peer| peer.id.0).collect::<Vec<_>>();
         assert_eq!(ids, successors);
-        test.requests.clear();
+        test.agree();
+        assert_eq!(test.node.ready(), Some(Interval::new(Id(before), Id(me))));
         test.responses.clear();
         test
     }
@@ -155,8 +207,23 @@ fn node_info(predecessor: Option<u64>) -> PeerResponse {
 }
 
 fn node_info_with(predecessor: Option<Peer>, successors: Vec<Peer>) -> PeerResponse {
-    let (member, leaving, has_space) = (true, false, true);
-    PeerResponse::Info(NodeInfo { member, leaving, predecessor, successors, has_space })
+    PeerResponse::Info(member_info(predecessor, successors))
+}
+
+fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
+    NodeInfo { member: true, leaving: false, predecessor, successors, has_space: true }
+}
+
+fn granted(info: NodeInfo) -> PeerResponse {
+    PeerResponse::Voted(Vote {
+        is_granted: true,
+        incarnation: 1,
+        highest_term: 0,
+        assignments: Vec::new(),
+        lease: ms(0),
+        fingerprint: None,
+        info,
+    })
 }
 
 fn seconds(seconds: u64) -> Duration {
@@ -164,50 +231,35 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
-fn node_starts_a_ring_after_contacts_were_silent() {
-    let config = Config { create_after: Some(seconds(10)), ..Config::new(peer(16), BITS) };
-    let mut test = TestNode::start(config, &[8]);
-    test.stabilize_at(seconds(9));
-    test.respond(8, PeerResponse::NextHop(Some((peer(24), Reason::Responsible))));
-    // From now on, neither the named node nor the contact responds.
-    assert_eq!(test.requests.last().expect("a request is pending").0, peer(24));
-    test.time_out_all();
-    for at in [10, 11, 18] {
-        test.stabilize_at(seconds(at));
-        test.time_out_all();
-        assert!(!test.node.is_member(), "after {at} s");
-    }
-    test.stabilize_at(seconds(20));
-    assert!(test.node.is_member());
-}
-
-#[test]
-fn member_that_responds_late_is_not_silent() {
-    let config = Config { create_after: Some(seconds(10)), ..Config::new(peer(16), BITS) };
-    let mut test = TestNode::start(config, &[8]);
-    let request_id = test.requests.last().expect("a request is pending").1;
-    test.time_out_all();
-    test.now = seconds(9);
-    let response = PeerResponse::NextHop(Some((peer(24), Reason::Responsible)));
-    test.receive(8, Body::Response { request_id, response });
-    for (at, starts) in [(18, false), (20, true)] {
-        test.stabilize_at(seconds(at));
-        test.time_out_all();
-        assert_eq!(test.node.is_member(), starts, "after {at} s");
-    }
-}
-
-#[test]
-fn node_tries_every_contact_before_it_starts_a_ring() {
+fn node_starts_a_ring_only_if_all_contacts_are_joining() {
     let config = Config { create_after: Some(seconds(1)), ..Config::new(peer(16), BITS) };
-    let mut test = TestNode::start(config, &[8, 24, 32]);
-    for (at, contact) in [(5, 8), (10, 24), (15, 32)] {
-        assert_eq!(test.requests.last().expect("a request is pending").0, peer(contact));
-        test.time_out_all();
-        assert!(!test.node.is_member(), "before {at} s");
+    let mut test = TestNode::start(config, &[24, 32]);
+    let joining = NodeInfo { member: false, ..member_info(None, Vec::new()) };
+    for (at, contacts) in [(60, &[][..]), (61, &[24]), (62, &[24, 32])] {
         test.stabilize_at(seconds(at));
+        assert!(!test.node.is_member(), "after {at} s");
+        for contact in contacts {
+            test.respond(*contact, PeerResponse::Info(joining.clone()));
+        }
     }
+    test.stabilize_at(seconds(63));
     assert!(test.node.is_member());
+}
+
+#[test]
+fn joining_node_doubles_its_timeout_for_late_responses_but_not_for_duplicates() {
+    let mut test = TestNode::start(Config::new(peer(16), BITS), &[8]);
+    for (is_late, timeout) in [(false, 500), (true, 1_000)] {
+        let request_id = test.requests.last().expect("a request is pending").1;
+        if is_late {
+            test.time_out_all();
+        }
+        for _ in 0..3 {
+            test.receive(8, Body::Response { request_id, response: PeerResponse::NextHop(None) });
+        }
+        test.stabilize_at(test.now + ms(500));
+        assert_eq!(test.timeout, ms(timeout));
+    }
 }
 
 #[test]
@@ -222,71 +274,31 @@ fn joining_node_retries_a_contact_whose_address_led_to_another_node() {
 }
 
 #[test]
-fn only_the_owner_accepts_offered_items() {
+fn promise_ends_the_writes_of_earlier_terms() {
     let mut test = TestNode::member(16, 8, 24);
-    let key = Key::from(b"key".as_slice());
-    let version =
-        Version { counter: 1, write: WriteId { origin: Id(24), request_id: RequestId(3) } };
-    for (id, accepted) in [(9, true), (16, true), (8, false), (17, false)] {
-        let versions = vec![(Id(id), key.clone(), version)];
-        let (first, last) = (Id(id), Id(id));
-        let page = Page { first, last, after: None, up_to: None, versions, offer: true };
-        test.receive_request(24, 4, PeerRequest::Reconcile(page));
-        let expected = match accepted {
-            true => PeerResponse::Reconciled {
-                missing_keys: vec![(Id(id), key.clone())],
-                newer_items: Vec::new(),
-                more: false,
-            },
-            false => PeerResponse::Replicated(false),
-        };
-        assert_eq!(test.responses.pop(), Some(expected), "{id}");
-    }
+    assert!(!test.replicate(50, 5), "nothing is promised yet");
+    assert!(test.vote(50, Step::Prepare) && test.replicate(50, 5));
+    assert!(!test.replicate(50, 9) && !test.replicate(50, (1 << BITS) + 5), "other ids");
+    assert!(test.vote(51, Step::Prepare));
+    assert!(!test.replicate(50, 5) && !test.vote(50, Step::Prepare));
 }
 
 #[test]
-fn leaving_node_waits_for_writes_and_for_its_successor() {
+fn repeated_discard_keeps_the_items_of_the_election() {
     let mut test = TestNode::member(16, 8, 24);
-    test.stabilize_at(seconds(1));
-    test.respond(24, PeerResponse::Compared(None));
-    assert!(test.node.ready().is_some());
-    test.execute(8, 5, save());
-    let replicate = test.requests.pop().expect("the write is replicated");
-    assert!(matches!(replicate.2, PeerRequest::Replicate(_)), "{replicate:?}");
-    test.requests.clear();
-    test.handle(Input::Request(Request::Leave));
-    test.respond(24, node_info(None));
-    assert_eq!(test.drain_receivers(), [], "before the write is replicated");
-    test.requests.push(replicate);
-    test.respond(24, PeerResponse::Replicated(true));
-    assert_eq!(test.responses.pop(), Some(PeerResponse::Executed(Outcome::Saved)));
-    test.respond(24, PeerResponse::Compared(None));
-    let has_left = |test: &TestNode| {
-        test.notifications.iter().any(|notification| matches!(notification, Notification::Left))
-    };
-    for at in [2, 3] {
-        // Both neighbours are notified, but only the successor must acknowledge.
-        let announcements =
-            test.requests.iter().filter(|(.., it)| matches!(it, PeerRequest::Leave { .. }));
-        assert_eq!(announcements.count(), 2, "{:?}", test.requests);
-        test.time_out_all();
-        assert!(!has_left(&test), "the successor has not acknowledged");
-        test.stabilize_at(seconds(at));
-        test.respond(24, PeerResponse::Compared(None));
-    }
-    test.requests.retain(|(_, _, request)| matches!(request, PeerRequest::Leave { .. }));
-    test.respond(8, node_info(None));
-    assert!(!has_left(&test));
-    test.respond(24, node_info(None));
-    assert!(has_left(&test));
+    let discard = || Step::Discard(vec![Interval::new(Id(1), Id(8))]);
+    assert!(test.vote(50, Step::Prepare) && test.vote(50, discard()) && test.replicate(50, 5));
+    assert!(test.vote(50, discard()) && test.node.value(Id(5), &"key".into()).is_some());
+    assert!(test.vote(51, Step::Prepare) && test.vote(51, discard()));
+    assert_eq!(test.node.value(Id(5), &"key".into()), None);
 }
 
 #[test]
 fn leaving_node_finishes_its_requests_and_rejects_new_ones() {
     let mut test = with_request(20, save(), Mode::Iterative);
+    test.respond(24, PeerResponse::Executed(Outcome::Located(TIME)));
     let execute = test.requests.pop().expect("a request to 24 is pending");
     test.handle(Input::Request(Request::Leave));
-    test.respond(24, node_info(Some(16)));
     assert_eq!(test.drain_receivers(), [], "nothing is handed over yet");
     let find = operation(Id(20), Key::default(), Action::Find);
     let late = Request::Execute(RequestId(10), find, Mode::Iterative, seconds(10));
@@ -304,7 +316,7 @@ fn leaving_node_finishes_its_requests_and_rejects_new_ones() {
         matches!(notification, Some(Notification::Completed(RequestId(9), Ok(_)))),
         "{notification:?}"
     );
-    assert!(matches!(test.requests.pop(), Some((_, _, PeerRequest::Compare { .. }))));
+    assert!(matches!(test.requests.pop(), Some((_, _, PeerRequest::Leave { .. }))));
 }
 
 #[test]
@@ -313,8 +325,8 @@ fn retried_write_does_not_undo_a_later_one() {
     let value = |value: &'static str| Action::Overwrite(value.as_bytes().into());
     for (request_id, action) in [(5, value("old")), (6, value("new")), (5, value("old"))] {
         test.execute(8, request_id, action);
-        if matches!(test.requests.last(), Some((_, _, PeerRequest::Replicate(_)))) {
-            test.respond(24, PeerResponse::Replicated(true));
+        if matches!(test.requests.last(), Some((_, _, PeerRequest::Replicate(..)))) {
+            test.respond(24, PeerResponse::Replicated);
         }
         assert_eq!(test.responses.pop(), Some(PeerResponse::Executed(Outcome::Saved)));
     }
@@ -323,47 +335,14 @@ fn retried_write_does_not_undo_a_later_one() {
 }
 
 #[test]
-fn node_is_not_ready_until_its_successor_accepts_it() {
+fn write_from_an_earlier_term_is_rejected_if_the_key_has_changed() {
     let mut test = TestNode::member(16, 8, 24);
-    let notified = |test: &mut TestNode, before: u64, at: Duration| {
-        test.stabilize_at(at);
-        let others = test.requests.extract_if(.., |(.., it)| *it != PeerRequest::Notify);
-        let others = others.collect::<Vec<_>>();
-        test.respond(24, node_info(Some(before)));
-        test.requests = others;
-    };
-    // The successor still serves the whole interval after 8.
-    notified(&mut test, 8, seconds(1));
-    assert_eq!(test.finish_comparison(), None);
-    notified(&mut test, 16, seconds(2));
-    assert_eq!(test.node.ready(), None, "the node may lack later writes of the successor");
-    let own = Some(Interval::new(Id(8), Id(16)));
-    assert_eq!(test.finish_comparison(), own);
-    // The successor takes the interval back.
-    notified(&mut test, 8, seconds(3));
-    assert_eq!(test.node.ready(), None);
-    assert_eq!(test.finish_comparison(), None);
-    notified(&mut test, 16, seconds(4));
-    assert_eq!(test.finish_comparison(), own);
-}
-
-#[test]
-fn leaving_node_waits_for_a_joining_one() {
-    let mut test = TestNode::member(16, 8, 24);
-    // In a ring of three, only a joining node replicates to this one without being a successor.
-    let request = PeerRequest::Compare {
-        interval: Interval::new(Id(24), Id(40)),
-        fingerprint: Fingerprint::default(),
-    };
-    test.receive_request(40, 3, request);
-    test.handle(Input::Request(Request::Leave));
-    assert!(test.node.is_member() && test.drain_receivers().is_empty());
-    // The wait is limited.
-    for at in 1..20 {
-        test.stabilize_at(ms(500 * at));
-        test.requests.clear();
-    }
-    assert!(!test.node.is_member());
+    test.execute_since(0, 8, 5, save());
+    test.respond(24, PeerResponse::Replicated);
+    // The previous responsible node may have executed it already.
+    test.execute_since(0, 8, 6, Action::Remove);
+    let outcomes = [Outcome::Saved, Outcome::Rejected(Rejection::Outdated)];
+    assert_eq!(test.responses, outcomes.map(PeerResponse::Executed));
 }
 
 #[test]
@@ -382,31 +361,22 @@ fn requests_that_time_out_together_count_once() {
 }
 
 #[test]
-fn suspended_node_compares_replicas_before_it_serves() {
+fn node_reads_only_during_its_lease() {
     let mut test = TestNode::member(16, 8, 24);
-    let accept_as_predecessor = |test: &mut TestNode| {
-        test.requests.retain(|(to, ..)| *to == peer(24));
-        let notify = test.requests.iter().position(|(.., it)| *it == PeerRequest::Notify);
-        let (_, request_id, _) = test.requests.remove(notify.expect("the successor is notified"));
-        test.receive(24, Body::Response { request_id, response: node_info(Some(16)) });
-    };
     let finds = |test: &mut TestNode| {
-        test.execute(8, test.now.as_millis() as u64, Action::Find);
+        test.execute(8, 5, Action::Find);
         test.responses.pop() == Some(PeerResponse::Executed(Outcome::Missing))
     };
-    // One second without a maintenance round is normal on a busy machine.
-    for (suspended_ms, found) in [(1_000, true), (1_001, false)] {
-        test.stabilize_at(test.now + ms(500));
-        accept_as_predecessor(&mut test);
-        test.finish_comparison();
-        test.now += ms(suspended_ms);
-        assert_eq!(finds(&mut test), found, "after {suspended_ms} ms");
-    }
-    test.stabilize_at(test.now + ms(1));
-    accept_as_predecessor(&mut test);
-    assert!(!finds(&mut test), "it may lack writes from the time of its suspension");
-    test.finish_comparison();
+    test.stabilize_at(seconds(1));
+    test.now = ms(1_799);
     assert!(finds(&mut test));
+    test.now = ms(1_800);
+    assert!(!finds(&mut test));
+    // The new lease began when the request was sent.
+    test.agree();
+    assert!(finds(&mut test));
+    test.now = ms(2_800);
+    assert!(!finds(&mut test));
 }
 
 #[test]
@@ -415,7 +385,7 @@ fn read_waits_for_the_replicas_of_a_write() {
     test.execute(8, 5, save());
     test.execute(8, 6, Action::Find);
     assert_eq!(test.responses, []);
-    test.respond(24, PeerResponse::Replicated(true));
+    test.respond(24, PeerResponse::Replicated);
     let Action::Save(value) = save() else { unreachable!() };
     let completed = [Outcome::Saved, Outcome::Found(value)].map(PeerResponse::Executed);
     assert_eq!(test.responses, completed);
@@ -426,23 +396,28 @@ fn late_acknowledgement_of_an_earlier_write_does_not_count() {
     // The write goes to three replicas, and needs two acknowledgements.
     let mut test = TestNode::with_successors(16, 8, &[24, 30, 40]);
     test.execute(8, 5, save());
-    test.respond(24, PeerResponse::Replicated(true));
-    test.respond(30, PeerResponse::Replicated(true));
+    test.respond(24, PeerResponse::Replicated);
+    test.respond(30, PeerResponse::Replicated);
     assert_eq!(test.responses.pop(), Some(PeerResponse::Executed(Outcome::Saved)));
     let late = test.requests.pop().expect("a third replica");
     test.execute(8, 6, Action::Remove);
-    test.respond(24, PeerResponse::Replicated(true));
+    test.respond(24, PeerResponse::Replicated);
     test.requests.push(late);
-    test.respond(40, PeerResponse::Replicated(true));
+    test.respond(40, PeerResponse::Replicated);
     assert_eq!(test.responses, [], "one node knows of the removal");
-    test.respond(30, PeerResponse::Replicated(true));
+    test.respond(30, PeerResponse::Replicated);
     assert_eq!(test.responses, [PeerResponse::Executed(Outcome::Removed)]);
 }
 
 #[test]
 fn comparison_terminates_although_the_stores_keep_changing() {
     let mut test = TestNode::member(16, 8, 24);
-    test.stabilize_at(seconds(1));
+    let renew_lease = |test: &mut TestNode, at| {
+        test.stabilize_at(at);
+        test.requests.retain(|(.., it)| matches!(it, PeerRequest::Vote { .. }));
+        test.respond(24, granted(member_info(None, Vec::new())));
+    };
+    renew_lease(&mut test, seconds(1));
     let mut rounds = 0;
     let compare =
         |(.., it): &(Peer, RequestId, PeerRequest)| matches!(it, PeerRequest::Compare { .. });
@@ -453,7 +428,7 @@ fn comparison_terminates_although_the_stores_keep_changing() {
         let fingerprint = Fingerprint { count: 1, hash: rounds };
         test.respond(24, PeerResponse::Compared(Some(vec![(0, fingerprint)])));
         let reconcile =
-            |(.., it): &(Peer, RequestId, PeerRequest)| matches!(it, PeerRequest::Reconcile(_));
+            |(.., it): &(Peer, RequestId, PeerRequest)| matches!(it, PeerRequest::Reconcile(..));
         if test.requests.iter().any(reconcile) {
             test.respond(
                 24,
@@ -466,7 +441,7 @@ fn comparison_terminates_although_the_stores_keep_changing() {
         }
     }
     assert!(1 < rounds, "it was compared once");
-    test.stabilize_at(seconds(2));
+    renew_lease(&mut test, seconds(2));
     assert!(test.requests.iter().any(compare), "the next time they are compared again");
 }
 
@@ -524,6 +499,7 @@ fn error_at_timeout(mut test: TestNode) -> OperationError {
 #[test]
 fn write_without_response_has_an_unknown_outcome() {
     let mut timed_out = with_request(20, save(), Mode::Iterative);
+    timed_out.respond(24, PeerResponse::Executed(Outcome::Located(TIME)));
     timed_out.time_out_all();
     assert_eq!(error_at_timeout(timed_out), OperationError::Unknown);
     // The write waits for its replicas.
@@ -531,7 +507,7 @@ fn write_without_response_has_an_unknown_outcome() {
         error_at_timeout(with_request(12, save(), Mode::Iterative)),
         OperationError::Unknown
     );
-    // A rejected write had no effect, and a find never has one.
+    // A write that was never sent had no effect, and a find never has one.
     let mut rejected = with_request(20, save(), Mode::Iterative);
     rejected.respond(24, PeerResponse::Executed(Outcome::Rejected(Rejection::NotReady)));
     assert_eq!(error_at_timeout(rejected), OperationError::NotReady);
@@ -555,7 +531,7 @@ fn redirect_is_followed_only_towards_the_id() {
 
 #[test]
 fn lost_recursive_lookup_is_retried_iteratively() {
-    let mut test = with_request(0, save(), Mode::Recursive);
+    let mut test = with_request(0, Action::Find, Mode::Recursive);
     assert_eq!(test.drain_receivers(), [], "a recursive lookup sends no request");
     let route = test.routes.pop().expect("the lookup is forwarded");
     let timer = test.timers.iter().rfind(|timer| matches!(timer, Timer::Rpc(_)));
@@ -566,7 +542,7 @@ fn lost_recursive_lookup_is_retried_iteratively() {
     };
     assert!(test.requests.iter().any(step), "{:?}", test.requests);
     // A late rejection is ignored, because the retry is in progress. A late success counts.
-    for (outcome, expected) in [(Outcome::Rejected(Rejection::Full), 0), (Outcome::Saved, 1)] {
+    for (outcome, expected) in [(Outcome::Rejected(Rejection::Full), 0), (Outcome::Missing, 1)] {
         let completed =
             |notification: &&Notification| matches!(notification, Notification::Completed(..));
         test.receive(
@@ -584,7 +560,7 @@ fn responses_from_other_nodes_or_of_other_types_are_ignored() {
     let found = PeerResponse::Executed(Outcome::Found(b"value".as_slice().into()));
     let wrong = [
         (8, found.clone()),
-        (24, PeerResponse::Replicated(true)),
+        (24, PeerResponse::Replicated),
         (24, node_info(None)),
         (24, PeerResponse::Compared(None)),
         (
@@ -615,14 +591,20 @@ fn messages_for_other_nodes_or_after_leaving_are_ignored() {
     let elsewhere = Peer { address: "elsewhere:1".into(), ..peer(16) };
     for to in [peer(17), elsewhere] {
         let body = Body::Request { request_id: RequestId(5), request: PeerRequest::GetInfo };
-        test.handle(Input::Message(peer(8).node(), Message { from: peer(8), to, body }));
+        test.handle(Input::Message(
+            peer(8).node(),
+            Message { from: peer(8), to, ring: None, body },
+        ));
         assert_eq!(test.responses, []);
     }
     test.handle(Input::Request(Request::Leave));
-    test.respond(24, node_info(None));
-    test.respond(24, PeerResponse::Compared(None));
-    test.respond(8, node_info(None));
-    test.respond(24, node_info(None));
+    for other in [8, 24] {
+        test.receive_request(
+            other,
+            6,
+            PeerRequest::Leave { predecessor: None, successors: vec![] },
+        );
+    }
     assert!(
         matches!(test.notifications.last(), Some(Notification::Left)),
         "{:?}",
@@ -683,19 +665,6 @@ fn recursive_lookup_stops_at_the_hop_limit() {
         let (origin, request_id) = (peer(100), RequestId(4));
         test.receive(8, Body::Route(Route { origin, request_id, operation, last: false, path }));
         assert_eq!(test.routes.len(), usize::from(forwarded), "after {hops}");
-    }
-}
-
-#[test]
-fn items_outside_the_id_space_are_rejected() {
-    let mut test = TestNode::member(16, 8, 24);
-    for (id, stored) in [(u64::from(u16::MAX), true), (1 << BITS, false)] {
-        let write = WriteId { origin: Id(24), request_id: RequestId(3) };
-        let (id, key) = (Id(id), Key::from(b"key".as_slice()));
-        let content = Content::Value(b"value".as_slice().into());
-        let item = Item { id, key, version: Version { counter: 1, write }, content };
-        test.receive_request(24, 1, PeerRequest::Replicate(vec![item]));
-        assert_eq!(test.responses.pop(), Some(PeerResponse::Replicated(stored)), "{id}");
     }
 }
 

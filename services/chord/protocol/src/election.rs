@@ -1,0 +1,335 @@
+//! How a node becomes responsible for its interval.
+//!
+//! Stabilization only suggests who is responsible: during a partition, both sides have a node for
+//! every id. So whenever its interval or its successors change, a node must win an election among
+//! the nodes that have the keys so far. It then serves the interval for one term.
+//!
+//! 1. **Prepare.** A quorum of the old group promises to reject earlier terms. The candidate waits
+//!    until the lease of the previous responsible node has ended.
+//! 2. **Discard.** Nodes outside the old group delete their items, which may be outdated.
+//! 3. **Fetch.** The candidate gets the items of the quorum, and thus every acknowledged write.
+//! 4. **Copy.** The new group gets these items.
+//! 5. **Accept.** The voters record both groups. Until step 6, any other candidate needs a quorum
+//!    of each.
+//! 6. **Commit.** The voters record the new group alone. The node repeats this step in every
+//!    maintenance round, which renews its lease.
+//!
+//! This is dynamic voting (Jajodia and Mutchler, "Dynamic Voting Algorithms for Maintaining the
+//! Consistency of a Replicated Database", 1990): a quorum of the last group chooses the next one.
+//! Steps 1 and 5 are those of Paxos, with the two groups of Raft's joint consensus. Leases are from
+//! Gray and Cheriton (1989). Scatter (Glendenning and others, 2011) builds a ring on such groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::Outbox;
+
+use crate::promises::Promises;
+use crate::{
+    Chord, Event, Group, Id, Interval, Peer, PeerRequest, Proposal, Purpose, Step, Vote, Voter,
+};
+
+/// The maximum number of elections that a node starts in one maintenance round.
+pub(crate) const ELECTIONS_LIMIT: u32 = 6;
+/// The part of its lease that a node uses, because the clocks of the voters may be faster.
+const LEASE_SHARE: f64 = 0.9;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Prepare,
+    Discard,
+    Fetch,
+    Copy,
+    Accept,
+    Commit,
+}
+
+/// An election of this node, and the time in which it serves afterwards.
+#[derive(Debug)]
+pub(crate) struct Term {
+    pub(crate) proposal: Proposal,
+    pub(crate) interval: Interval,
+    pub(crate) stage: Stage,
+    /// The successors in the new group.
+    pub(crate) replicas: Vec<Peer>,
+    /// The new group; empty during the first stage.
+    pub(crate) group: Group,
+    pub(crate) promises: Promises,
+    /// The nodes that have not completed the stage.
+    waiting: BTreeSet<Peer>,
+    /// For each replica, when the last commit that it has confirmed was sent.
+    confirmed: BTreeMap<Id, Duration>,
+    lease_end: Duration,
+    /// For each replica, the counter below which it has all writes of the term.
+    pub(crate) replicated: BTreeMap<Id, u64>,
+}
+
+/// Identifies a request of an election.
+#[derive(Clone, Debug)]
+pub(crate) struct Poll {
+    proposal: Proposal,
+    stage: Stage,
+    /// Voters that ran at the address of the receiver before the request was sent.
+    earlier: Vec<Voter>,
+}
+
+impl Chord {
+    /// The term, while this node may serve its interval.
+    pub(crate) fn leased_term(&self) -> Option<&Term> {
+        self.term.as_ref().filter(|term| self.now < term.lease_end && self.is_member())
+    }
+
+    /// Starts an election if the neighbours have changed, or the last term has ended.
+    pub(crate) fn maintain_term(&mut self, out: &mut Outbox<Self>) {
+        let is_alone = self.successors.is_empty() && self.predecessor.is_none();
+        // Until its successor accepts this node, both would compete for the interval.
+        let is_accepted = is_alone || self.accepted_by == Some(self.successor().id);
+        let may_start = self.is_member() && is_accepted && 0 < self.elections_left;
+        let Some(interval) = self.own_interval().filter(|_| may_start) else { return };
+        let is_current = |it: &Term| it.interval == interval && it.replicas == self.successors;
+        if self.term.as_ref().is_some_and(is_current) {
+            return;
+        }
+        let replicas = self.successors.clone();
+        self.end_term(out);
+        self.elections_left -= 1;
+        let term = self.votes.highest_term.saturating_add(1);
+        let proposal = Proposal { term, candidate: self.voter.incarnation };
+        let mut promises = Promises::new(self.id_space, interval, self.voter.clone());
+        let vote = self.vote(interval, proposal, Step::Prepare);
+        promises.add(&self.config.me, vote, &[], self.now);
+        self.term = Some(Term {
+            proposal,
+            interval,
+            stage: Stage::Prepare,
+            replicas,
+            group: Group::default(),
+            promises,
+            waiting: BTreeSet::new(),
+            confirmed: BTreeMap::new(),
+            lease_end: Duration::ZERO,
+            replicated: BTreeMap::new(),
+        });
+        self.prepare(out);
+    }
+
+    /// Ends the term if this node has voted for a later one. It then leaves the other candidate
+    /// time until the next maintenance round.
+    pub(crate) fn end_superseded_term(&mut self, out: &mut Outbox<Self>) {
+        if self.term.as_ref().is_some_and(|it| !self.votes.has_promised(it.interval, it.proposal)) {
+            self.elections_left = 0;
+            self.end_term(out);
+        }
+    }
+
+    pub(crate) fn end_term(&mut self, out: &mut Outbox<Self>) {
+        self.term = None;
+        self.repairs.clear();
+        self.abort_writes(out);
+    }
+
+    /// Repeats the requests of the current stage, in every maintenance round.
+    pub(crate) fn repeat_stage(&mut self, out: &mut Outbox<Self>) {
+        self.elections_left = ELECTIONS_LIMIT;
+        let Some(term) = &mut self.term else { return };
+        match term.stage {
+            Stage::Prepare => {
+                term.promises.start_round();
+                self.prepare(out);
+            }
+            Stage::Commit => {
+                for peer in term.replicas.clone() {
+                    self.poll(&peer, out);
+                }
+                self.poll(&self.config.me.clone(), out);
+            }
+            Stage::Discard | Stage::Fetch | Stage::Copy | Stage::Accept => {
+                for peer in term.waiting.clone() {
+                    self.poll(&peer, out);
+                }
+            }
+        }
+    }
+
+    /// Requests the promises that are missing, or continues if there are enough.
+    fn prepare(&mut self, out: &mut Outbox<Self>) {
+        let Some(term) = &mut self.term else { return };
+        let (interval, proposal, copies) = (term.interval, term.proposal, self.config.replicas);
+        if let Some(group) = term.promises.elect(&term.replicas, copies, &self.forgotten, self.now)
+        {
+            term.group = group;
+            return self.enter(Stage::Discard, out);
+        }
+        for (peer, earlier) in term.promises.next_requests(&term.replicas) {
+            let request = PeerRequest::Vote { interval, proposal, step: Step::Prepare };
+            let poll = Poll { proposal, stage: Stage::Prepare, earlier };
+            self.send_request(&peer, request, Purpose::Vote(poll), out);
+        }
+    }
+
+    fn enter(&mut self, stage: Stage, out: &mut Outbox<Self>) {
+        let Some(term) = &mut self.term else { return };
+        let (promises, replicas) = (&term.promises, term.replicas.iter().cloned());
+        let mut peers: BTreeSet<Peer> = match stage {
+            Stage::Discard => {
+                let all = promises.sources().into_iter().chain(replicas);
+                all.filter(|peer| !promises.outdated(peer).is_empty()).collect()
+            }
+            Stage::Fetch => promises.sources(),
+            Stage::Prepare | Stage::Copy => replicas.collect(),
+            Stage::Accept => promises.sources().into_iter().chain(replicas).collect(),
+            // The old voters may then delete the items.
+            Stage::Commit => promises.everyone().into_iter().chain(replicas).collect(),
+        };
+        peers.remove(&self.config.me);
+        term.stage = stage;
+        term.waiting.clone_from(&peers);
+        self.poll(&self.config.me.clone(), out);
+        for peer in &peers {
+            self.poll(peer, out);
+        }
+        self.leave_stage_if_done(out);
+    }
+
+    fn leave_stage_if_done(&mut self, out: &mut Outbox<Self>) {
+        let Some(term) = self.term.as_ref().filter(|term| term.waiting.is_empty()) else { return };
+        match term.stage {
+            Stage::Discard => self.enter(Stage::Fetch, out),
+            Stage::Fetch => self.enter(Stage::Copy, out),
+            Stage::Copy => self.enter(Stage::Accept, out),
+            Stage::Accept => self.enter(Stage::Commit, out),
+            Stage::Prepare | Stage::Commit => (),
+        }
+    }
+
+    /// Sends the request of the current stage to one node.
+    fn poll(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
+        let Some(term) = &self.term else { return };
+        let (interval, proposal, stage) = (term.interval, term.proposal, term.stage);
+        let step = match stage {
+            Stage::Prepare => Step::Prepare,
+            Stage::Discard => Step::Discard(term.promises.outdated(peer)),
+            Stage::Fetch | Stage::Copy if *peer == self.config.me => return,
+            Stage::Fetch | Stage::Copy => return self.compare(peer, out),
+            Stage::Accept => Step::Accept(term.promises.joint(proposal.term, &term.group)),
+            Stage::Commit => {
+                let counter = |it: &Peer| term.replicated.get(&it.id).copied().unwrap_or_default();
+                let replicated = term.replicas.iter().map(counter).min().unwrap_or(self.counter);
+                Step::Commit { group: term.group.clone(), lease: self.config.lease(), replicated }
+            }
+        };
+        if *peer != self.config.me {
+            let purpose = Purpose::Vote(Poll { proposal, stage, earlier: Vec::new() });
+            return self.send_request(
+                peer,
+                PeerRequest::Vote { interval, proposal, step },
+                purpose,
+                out,
+            );
+        }
+        self.vote(interval, proposal, step);
+        if stage == Stage::Commit {
+            self.extend_lease(out);
+        }
+    }
+
+    pub(crate) fn on_vote(
+        &mut self,
+        from: &Peer,
+        poll: &Poll,
+        sent_at: Duration,
+        vote: Vote,
+        out: &mut Outbox<Self>,
+    ) {
+        self.votes.highest_term = self.votes.highest_term.max(vote.highest_term);
+        self.note_space(from, &vote.info);
+        let is_current =
+            |term: &&mut Term| term.proposal == poll.proposal && term.stage == poll.stage;
+        let Some(term) = self.term.as_mut().filter(is_current) else { return };
+        let is_same_voter = term.promises.incarnation(from) == Some(vote.incarnation);
+        match term.stage {
+            Stage::Commit if !term.replicas.contains(from) => (),
+            Stage::Prepare if vote.is_granted => {
+                term.promises.add(from, vote, &poll.earlier, self.now);
+                self.prepare(out);
+            }
+            _ if !vote.is_granted || !is_same_voter => self.end_term(out),
+            Stage::Commit => {
+                let confirmed = term.confirmed.entry(from.id).or_default();
+                *confirmed = sent_at.max(*confirmed);
+                if vote.fingerprint == Some(self.store.fingerprint(term.interval)) {
+                    term.replicated.insert(from.id, self.counter);
+                } else {
+                    self.compare(from, out);
+                }
+                self.extend_lease(out);
+            }
+            Stage::Prepare | Stage::Discard | Stage::Fetch | Stage::Copy | Stage::Accept => {
+                self.on_step_done(from, out);
+            }
+        }
+    }
+
+    pub(crate) fn on_step_done(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
+        if self.term.as_mut().is_some_and(|term| term.waiting.remove(peer)) {
+            self.leave_stage_if_done(out);
+        }
+    }
+
+    /// A request of the election has timed out. The stabilization replaces a dead successor, but
+    /// another voter is left out only by a new election.
+    pub(crate) fn on_voter_timeout(
+        &mut self,
+        peer: &Peer,
+        proposal: Proposal,
+        out: &mut Outbox<Self>,
+    ) {
+        let is_needed = |term: &Term| {
+            term.proposal == proposal && term.stage != Stage::Commit && term.waiting.contains(peer)
+        };
+        if self.term.as_ref().is_some_and(|it| is_needed(it) && !it.replicas.contains(peer)) {
+            self.end_term(out);
+        }
+    }
+
+    /// The lease begins when the commit was sent that a quorum has confirmed. The next candidate
+    /// meets one of these voters, and waits for the end of the lease.
+    fn extend_lease(&mut self, out: &mut Outbox<Self>) {
+        let Some(term) = &mut self.term else { return };
+        let mut times: Vec<_> = term.confirmed.values().copied().chain([self.now]).collect();
+        times.sort_unstable();
+        let Some(since) = times.iter().nth_back(term.group.quorum() - 1) else { return };
+        let end = *since + self.config.lease().mul_f64(LEASE_SHARE);
+        if end <= self.now {
+            return;
+        }
+        if term.lease_end.is_zero() {
+            self.forgotten.clear();
+            let group = term.group.voters.iter().map(|voter| voter.peer.clone()).collect();
+            let (interval, term) = (term.interval, term.proposal.term);
+            Self::emit(Event::Elected { interval, term, group }, out);
+        }
+        term.lease_end = end;
+    }
+
+    /// The voters without which the election cannot continue.
+    pub(crate) fn awaited(&self) -> Vec<Voter> {
+        let term = self.term.as_ref().filter(|term| term.stage == Stage::Prepare);
+        term.map(|term| term.promises.missing().cloned().collect()).unwrap_or_default()
+    }
+
+    /// The operator declares that these nodes have stopped for good.
+    pub(crate) fn forget(&mut self, ids: &[Id], out: &mut Outbox<Self>) {
+        let Some(term) = self.term.as_mut().filter(|it| it.stage == Stage::Prepare) else { return };
+        let voters = term.promises.missing().filter(|voter| ids.contains(&voter.peer.id));
+        self.forgotten.extend(voters.cloned());
+        term.promises.accepts_loss = true;
+        self.prepare(out);
+    }
+}
+
+impl Poll {
+    pub(crate) fn proposal(&self) -> Proposal {
+        self.proposal
+    }
+}

@@ -1,0 +1,86 @@
+//! Groups and their quorums.
+//!
+//! The keys of an interval are on a group: the responsible node and its successors, 2r − 1 nodes if
+//! the ring has so many. A quorum is r of them, or all if there are fewer. So two quorums of a
+//! group always share a node, and every quorum has a node that survives r − 1 crashes.
+
+use std::fmt::{self, Debug};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Peer;
+
+/// One process of a node. A restarted node has lost its keys and its promises, so it is another
+/// voter.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Voter {
+    /// The node.
+    pub peer: Peer,
+    /// Random, and new at each start of the process.
+    pub incarnation: u64,
+}
+
+impl Debug for Voter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.peer.fmt(f)
+    }
+}
+
+/// The nodes that store the keys of an interval.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Group {
+    /// The responsible node, then its successors.
+    pub voters: Vec<Voter>,
+    /// r: the number of copies of an acknowledged write.
+    pub copies: usize,
+}
+
+impl Group {
+    /// The number of voters that must store a write, or confirm a lease.
+    pub fn quorum(&self) -> usize {
+        self.copies.min(self.voters.len())
+    }
+}
+
+/// Identifies one attempt of a node to become responsible for an interval.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// A voter promises each term to one candidate only.
+    pub term: u64,
+    /// The incarnation of the candidate.
+    pub candidate: u64,
+}
+
+impl Debug for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "t{}", self.term)
+    }
+}
+
+/// Says which groups have the keys of an interval.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignment {
+    /// The term of the election; 0 if the node knows of none.
+    pub term: u64,
+    /// Whether the election is complete.
+    pub is_committed: bool,
+    /// One group if it is committed. Until then the old groups, followed by the new one.
+    pub groups: Vec<Group>,
+}
+
+impl Assignment {
+    /// Replaces this assignment if the other one is newer.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        if (self.term, self.is_committed) < (other.term, other.is_committed) {
+            self.clone_from(other);
+        }
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Voter> {
+        self.groups.iter().flat_map(|group| &group.voters)
+    }
+
+    pub(crate) fn includes(&self, voter: &Voter) -> bool {
+        self.voters().any(|other| other == voter)
+    }
+}

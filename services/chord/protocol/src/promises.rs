@@ -1,0 +1,202 @@
+//! The first step of an election: the promises that a candidate has collected, and the rules that
+//! say when they are enough.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::range_map::RangeMap;
+use crate::{Assignment, Group, IdSpace, Interval, NodeInfo, Peer, Vote, Voter};
+
+/// The maximum number of promises that a candidate collects in its search for the old group.
+const SEARCH_LIMIT: usize = 64;
+
+#[derive(Debug)]
+pub(crate) struct Promises {
+    interval: Interval,
+    candidate: Voter,
+    /// The incarnation and the state of each node that has promised.
+    promised: BTreeMap<Peer, (u64, NodeInfo)>,
+    /// The newest assignments that they know.
+    assignments: RangeMap<Assignment>,
+    /// The voters of these assignments.
+    old_voters: BTreeSet<Voter>,
+    /// Voters that are certainly dead, because another process has responded at their address.
+    dead: BTreeSet<Voter>,
+    /// When the last lease ends that one of them has confirmed.
+    lease_end: Duration,
+    /// The requests of this maintenance round.
+    requested: BTreeSet<(Peer, Vec<Voter>)>,
+    /// Whether the operator accepts that the keys are lost if no node knows their group.
+    pub(crate) accepts_loss: bool,
+    /// The number of maintenance rounds since the election began.
+    rounds: u32,
+}
+
+impl Promises {
+    pub(crate) fn new(id_space: IdSpace, interval: Interval, candidate: Voter) -> Self {
+        Self {
+            interval,
+            candidate,
+            promised: BTreeMap::new(),
+            assignments: RangeMap::new(id_space),
+            old_voters: BTreeSet::new(),
+            dead: BTreeSet::new(),
+            lease_end: Duration::ZERO,
+            requested: BTreeSet::new(),
+            accepts_loss: false,
+            rounds: 0,
+        }
+    }
+
+    /// Adds a promise. The `earlier` voters ran at the same address before it was requested.
+    pub(crate) fn add(&mut self, from: &Peer, vote: Vote, earlier: &[Voter], now: Duration) {
+        let voter = Voter { peer: from.clone(), incarnation: vote.incarnation };
+        self.dead.extend(earlier.iter().filter(|other| **other != voter).cloned());
+        for (part, assignment) in &vote.assignments {
+            self.assignments.update(*part, |known| known.merge(assignment));
+        }
+        self.old_voters = self.old_groups().flat_map(|group| &group.voters).cloned().collect();
+        self.lease_end = self.lease_end.max(now.saturating_add(vote.lease));
+        self.promised.insert(from.clone(), (vote.incarnation, vote.info));
+    }
+
+    fn old_groups(&self) -> impl Iterator<Item = &Group> {
+        self.assignments.parts(self.interval).into_iter().flat_map(|(_, it)| &it.groups)
+    }
+
+    pub(crate) fn incarnation(&self, peer: &Peer) -> Option<u64> {
+        self.promised.get(peer).map(|(incarnation, _)| *incarnation)
+    }
+
+    fn has_promised(&self, voter: &Voter) -> bool {
+        self.incarnation(&voter.peer) == Some(voter.incarnation)
+    }
+
+    fn is_dead(&self, voter: &Voter) -> bool {
+        let is_replaced = voter.peer.address == self.candidate.peer.address;
+        self.dead.contains(voter) || (is_replaced && *voter != self.candidate)
+    }
+
+    /// Whether no node has reported a group for some id.
+    fn has_gap(&self) -> bool {
+        self.assignments.parts(self.interval).iter().any(|(_, it)| it.groups.is_empty())
+    }
+
+    /// Returns the new group if the candidate may take over the interval.
+    pub(crate) fn elect(
+        &self,
+        replicas: &[Peer],
+        copies: usize,
+        forgotten: &BTreeSet<Voter>,
+        now: Duration,
+    ) -> Option<Group> {
+        let voter = |peer: &Peer| {
+            let (incarnation, _) = self.promised.get(peer).filter(|(_, info)| info.member)?;
+            Some(Voter { peer: peer.clone(), incarnation: *incarnation })
+        };
+        let peers = std::iter::once(&self.candidate.peer).chain(replicas);
+        let group = Group { voters: peers.map(voter).collect::<Option<_>>()?, copies };
+        let agrees = |old: &Group| {
+            self.has_quorum(old, forgotten)
+                && self.may_shrink(old, &group, forgotten)
+                && self.has_lease_ended(old, now)
+        };
+        ((self.accepts_loss || !self.has_gap()) && self.old_groups().all(agrees)).then_some(group)
+    }
+
+    /// A small group cannot lose r − 1 voters and keep r. So fewer promises are enough if all other
+    /// voters are dead: every earlier quorum has a survivor, which is then among these promises.
+    fn has_quorum(&self, old: &Group, forgotten: &BTreeSet<Voter>) -> bool {
+        let (promised, others): (Vec<_>, Vec<_>) =
+            old.voters.iter().partition(|voter| self.has_promised(voter));
+        if old.quorum() <= promised.len() {
+            return true;
+        }
+        // After r crashes keys may be lost, which only the operator may accept.
+        let has_survivor = !promised.is_empty() && others.len() < old.copies;
+        (has_survivor || others.iter().any(|it| forgotten.contains(*it)))
+            && others.iter().all(|it| self.is_dead(it) || forgotten.contains(*it))
+    }
+
+    /// A group gets fewer than r voters only because voters leave. Otherwise a node that has lost
+    /// its neighbours would acknowledge writes with too few copies.
+    fn may_shrink(&self, old: &Group, new: &Group, forgotten: &BTreeSet<Voter>) -> bool {
+        let stays = |voter: &&Voter| {
+            let is_leaving = self.promised.get(&voter.peer).is_some_and(|(_, info)| info.leaving);
+            !is_leaving && !forgotten.contains(*voter)
+        };
+        old.voters.iter().filter(stays).count().min(new.copies) <= new.voters.len()
+    }
+
+    /// The responsible node of a group gives up its lease when it promises.
+    fn has_lease_ended(&self, old: &Group, now: Duration) -> bool {
+        self.lease_end <= now
+            || old.voters.first().is_some_and(|it| self.has_promised(it) || self.is_dead(it))
+    }
+
+    pub(crate) fn start_round(&mut self) {
+        self.requested.clear();
+        self.rounds = self.rounds.saturating_add(1);
+    }
+
+    /// The nodes to ask now, each with the voters that ran at its address and have not promised.
+    pub(crate) fn next_requests(&mut self, replicas: &[Peer]) -> Vec<(Peer, Vec<Voter>)> {
+        let unknown = self.missing().filter(|voter| !self.is_dead(voter));
+        let unknown: Vec<_> = unknown.cloned().collect();
+        let mut peers: BTreeSet<_> = unknown.iter().map(|it| &it.peer).chain(replicas).collect();
+        // The state of a voter is requested again, because it may begin to leave.
+        if 1 < self.rounds {
+            peers.extend(self.promised.keys());
+        }
+        // After many joins, the nodes that know the group are further along the ring.
+        if (self.has_gap() || 1 < self.rounds) && self.promised.len() < SEARCH_LIMIT {
+            peers.extend(self.promised.values().filter_map(|(_, info)| info.successors.first()));
+        }
+        let mut requests = Vec::new();
+        for peer in peers.into_iter().filter(|peer| peer.id != self.candidate.peer.id) {
+            let earlier = unknown.iter().filter(|voter| voter.peer.address == peer.address);
+            let request = (peer.clone(), earlier.cloned().collect::<Vec<_>>());
+            let is_done = self.promised.get(peer).is_some_and(|(_, info)| info.member);
+            let is_due = !is_done || !request.1.is_empty() || 1 < self.rounds;
+            let is_repeated = request.1.is_empty() && self.requested.iter().any(|it| it.0 == *peer);
+            if is_due && !is_repeated && self.requested.insert(request.clone()) {
+                requests.push(request);
+            }
+        }
+        requests
+    }
+
+    /// The voters of the old groups that have not promised.
+    pub(crate) fn missing(&self) -> impl Iterator<Item = &Voter> {
+        self.old_voters.iter().filter(|voter| !self.has_promised(voter))
+    }
+
+    /// The voters of the old groups that have promised. They have every acknowledged write.
+    pub(crate) fn sources(&self) -> BTreeSet<Peer> {
+        let promised = self.old_voters.iter().filter(|voter| self.has_promised(voter));
+        promised.map(|voter| voter.peer.clone()).collect()
+    }
+
+    /// The voters of the old groups, and all other nodes that have promised.
+    pub(crate) fn everyone(&self) -> BTreeSet<Peer> {
+        self.old_voters.iter().map(|it| &it.peer).chain(self.promised.keys()).cloned().collect()
+    }
+
+    /// The parts of the interval in whose groups a node is not. It may have missed removals there
+    /// whose tombstones have expired.
+    pub(crate) fn outdated(&self, peer: &Peer) -> Vec<Interval> {
+        let is_peer = |voter: &Voter| voter.peer == *peer && self.has_promised(voter);
+        let parts = self.assignments.parts(self.interval).into_iter();
+        parts.filter(|(_, it)| !it.voters().any(is_peer)).map(|(part, _)| part).collect()
+    }
+
+    /// The old groups of each part of the interval, followed by the new one.
+    pub(crate) fn joint(&self, term: u64, new: &Group) -> Vec<(Interval, Assignment)> {
+        let joint = |(part, old): (Interval, &Assignment)| {
+            let old = old.groups.iter().filter(|group| *group != new);
+            let groups = old.chain([new]).cloned().collect();
+            (part, Assignment { term, is_committed: false, groups })
+        };
+        self.assignments.parts(self.interval).into_iter().map(joint).collect()
+    }
+}

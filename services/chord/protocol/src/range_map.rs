@@ -1,0 +1,83 @@
+//! A value for every id of the circle, stored once for each range of ids with the same value.
+
+use std::collections::BTreeMap;
+
+use crate::{Id, IdSpace, Interval};
+
+#[derive(Debug)]
+pub(crate) struct RangeMap<T> {
+    id_space: IdSpace,
+    /// The values by the first id of their range. One range begins at 0.
+    values: BTreeMap<Id, T>,
+}
+
+impl<T: Clone + Default + PartialEq> RangeMap<T> {
+    pub(crate) fn new(id_space: IdSpace) -> Self {
+        Self { id_space, values: BTreeMap::from([(Id(0), T::default())]) }
+    }
+
+    pub(crate) fn get(&self, id: Id) -> &T {
+        self.values.range(..=id).next_back().expect("one range begins at 0").1
+    }
+
+    /// The parts of an interval, each with its value.
+    pub(crate) fn parts(&self, interval: Interval) -> Vec<(Interval, &T)> {
+        let mut parts = Vec::new();
+        for (first, last) in interval.ranges(self.id_space) {
+            let (mut after, mut value) = (self.id_space.before(first), self.get(first));
+            for (begin, next) in self.values.range(first..=last).filter(|(id, _)| first < **id) {
+                let to = self.id_space.before(*begin);
+                parts.push((Interval::new(after, to), value));
+                (after, value) = (to, next);
+            }
+            parts.push((Interval::new(after, last), value));
+        }
+        parts
+    }
+
+    /// The parts of the whole circle.
+    pub(crate) fn all(&self) -> Vec<(Interval, &T)> {
+        self.parts(Interval::new(self.id_space.last(), self.id_space.last()))
+    }
+
+    /// Changes the values of an interval.
+    pub(crate) fn update(&mut self, interval: Interval, mut change: impl FnMut(&mut T)) {
+        for (first, last) in interval.ranges(self.id_space) {
+            for begin in [first, self.id_space.after(last, 1)] {
+                if !self.values.contains_key(&begin) {
+                    self.values.insert(begin, self.get(begin).clone());
+                }
+            }
+            self.values.range_mut(first..=last).for_each(|(_, value)| change(value));
+        }
+        let pairs = self.values.values().zip(self.values.iter().skip(1));
+        let repeated = pairs.filter(|(before, (_, value))| before == value);
+        for begin in repeated.map(|(_, (begin, _))| *begin).collect::<Vec<_>>() {
+            self.values.remove(&begin);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn updates_match_an_array() {
+        let id_space = IdSpace::new(3);
+        let (mut map, mut array) = (RangeMap::<u64>::new(id_space), [0; 8]);
+        for step in 0..64 {
+            let interval = Interval::new(Id(step * 5 % 8), Id(step / 8));
+            map.update(interval, |value| *value = (*value + step) % 3);
+            for id in (0..8).filter(|id| interval.contains(Id(*id), id_space)) {
+                array[id as usize] = (array[id as usize] + step) % 3;
+            }
+            for id in (0..8).map(Id) {
+                let parts = map.all().into_iter().filter(|(part, _)| part.contains(id, id_space));
+                let values: Vec<_> = parts.map(|(_, value)| *value).collect();
+                assert_eq!(values, [array[id.0 as usize]], "{id} after step {step}");
+            }
+            assert_eq!(map.all().len(), 1 + array.windows(2).filter(|it| it[0] != it[1]).count());
+        }
+    }
+}

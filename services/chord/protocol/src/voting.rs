@@ -1,0 +1,162 @@
+//! The voter's side of an election, the acceptor of Paxos. See `election` for the steps.
+//!
+//! For every id, a node remembers the last proposal that it has promised, the newest assignment
+//! that it knows, and the end of the last lease that it has confirmed. It accepts items only under
+//! the promised proposal, so a promise ends the writes of the previous responsible node.
+
+use std::time::Duration;
+
+use protocol::Outbox;
+use rand::seq::IteratorRandom as _;
+
+use crate::lookup::Goal;
+use crate::range_map::RangeMap;
+use crate::{Assignment, Chord, Id, IdSpace, Interval, Proposal, Step, Timestamp, Vote};
+
+/// The maximum number of intervals whose owners a node looks up at the same time.
+const INQUIRIES_LIMIT: usize = 4;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Promise {
+    proposal: Proposal,
+    /// A repeated [`Step::Discard`] must not delete the items that have arrived since the first.
+    has_discarded: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Votes {
+    promises: RangeMap<Promise>,
+    pub(crate) assignments: RangeMap<Assignment>,
+    lease_ends: RangeMap<Duration>,
+    /// The highest term that this node has seen, for any id.
+    pub(crate) highest_term: u64,
+}
+
+impl Votes {
+    pub(crate) fn new(id_space: IdSpace) -> Self {
+        Self {
+            promises: RangeMap::new(id_space),
+            assignments: RangeMap::new(id_space),
+            lease_ends: RangeMap::new(id_space),
+            highest_term: 0,
+        }
+    }
+
+    pub(crate) fn has_promised(&self, interval: Interval, proposal: Proposal) -> bool {
+        self.promises.parts(interval).iter().all(|(_, promise)| promise.proposal == proposal)
+    }
+
+    pub(crate) fn promised(&self, id: Id) -> Proposal {
+        self.promises.get(id).proposal
+    }
+
+    /// Whether an election in which this node has voted may still be in progress.
+    pub(crate) fn has_open_promise(&self) -> bool {
+        self.promises.all().into_iter().any(|(part, promise)| {
+            self.assignments.parts(part).iter().any(|(_, it)| it.term < promise.proposal.term)
+        })
+    }
+
+    pub(crate) fn known(&self, interval: Interval) -> Vec<(Interval, Assignment)> {
+        let parts = self.assignments.parts(interval).into_iter();
+        parts.filter(|(_, it)| it.term != 0).map(|(part, it)| (part, it.clone())).collect()
+    }
+}
+
+impl Chord {
+    /// Executes one step of an election, unless this node has promised a higher proposal.
+    pub(crate) fn vote(&mut self, interval: Interval, proposal: Proposal, step: Step) -> Vote {
+        let (is_prepare, is_commit) = (step == Step::Prepare, matches!(step, Step::Commit { .. }));
+        self.votes.highest_term = self.votes.highest_term.max(proposal.term);
+        let may_promise = |(_, it): &(Interval, &Promise)| it.proposal.term < proposal.term;
+        if is_prepare && self.votes.promises.parts(interval).iter().all(may_promise) {
+            let promise = Promise { proposal, has_discarded: false };
+            self.votes.promises.update(interval, |it| *it = promise);
+        }
+        let is_granted = self.votes.has_promised(interval, proposal);
+        match step {
+            Step::Discard(parts) if is_granted => self.discard(interval, &parts),
+            Step::Accept(assignments) if is_granted => {
+                for (part, assignment) in assignments {
+                    self.votes.assignments.update(part, |it| it.merge(&assignment));
+                }
+            }
+            Step::Commit { group, lease, replicated } => {
+                let groups = vec![group];
+                self.learn(
+                    interval,
+                    &Assignment { term: proposal.term, is_committed: true, groups },
+                );
+                if is_granted {
+                    let end = self.now.saturating_add(lease);
+                    self.votes.lease_ends.update(interval, |it| *it = end.max(*it));
+                    let before = Timestamp { term: proposal.term, counter: replicated };
+                    self.store.expire(self.now, interval, before);
+                }
+            }
+            Step::Prepare | Step::Discard(_) | Step::Accept(_) => (),
+        }
+        let lease_end = self.votes.lease_ends.parts(interval).into_iter().map(|(_, end)| *end);
+        Vote {
+            is_granted,
+            incarnation: self.voter.incarnation,
+            highest_term: self.votes.highest_term,
+            assignments: if is_prepare { self.votes.known(interval) } else { Vec::new() },
+            lease: lease_end.max().unwrap_or_default().saturating_sub(self.now),
+            fingerprint: is_commit.then(|| self.store.fingerprint(interval)),
+            info: self.node_info(),
+        }
+    }
+
+    fn discard(&mut self, interval: Interval, parts: &[Interval]) {
+        if !self.votes.promises.get(interval.to).has_discarded {
+            self.votes.promises.update(interval, |promise| promise.has_discarded = true);
+            parts.iter().for_each(|part| self.store.clear(*part));
+        }
+    }
+
+    /// Records a committed assignment. A node that is not in its group deletes the items.
+    pub(crate) fn learn(&mut self, interval: Interval, assignment: &Assignment) {
+        if !assignment.is_committed {
+            return;
+        }
+        let term = assignment.term;
+        self.votes.highest_term = self.votes.highest_term.max(term);
+        self.votes.assignments.update(interval, |known| known.merge(assignment));
+        self.votes.promises.update(interval, |promise| {
+            if promise.proposal.term < term {
+                promise.proposal = Proposal { term, candidate: 0 };
+            }
+        });
+        if assignment.includes(&self.voter) {
+            return;
+        }
+        for (part, known) in self.votes.assignments.parts(interval) {
+            if known.term == term && self.store.has_items(part) {
+                self.store.clear(part);
+                // A later election may have copied these items here, so it must begin again.
+                self.votes.promises.update(part, |promise| promise.proposal.candidate = 0);
+            }
+        }
+    }
+
+    /// Asks the owners of intervals for which this node confirms no leases any more, because it may
+    /// have missed the election that removed it from the group.
+    pub(crate) fn release_intervals(&mut self, out: &mut Outbox<Self>) {
+        let Some(successor) = self.successors.first().cloned() else { return };
+        let mut doubtful = Vec::new();
+        for (part, assignment) in self.votes.assignments.all() {
+            for (part, end) in self.votes.lease_ends.parts(part) {
+                let is_idle = self.is_leaving() || *end + self.config.lease() < self.now;
+                if is_idle && (assignment.includes(&self.voter) || self.store.has_items(part)) {
+                    doubtful.push(part);
+                }
+            }
+        }
+        let lookups = self.lookups.values().filter(|it| matches!(it.goal, Goal::Inquire(_)));
+        let count = INQUIRIES_LIMIT.saturating_sub(lookups.count());
+        for part in doubtful.into_iter().choose_multiple(&mut self.random, count) {
+            self.look_up_through(&successor, part.to, Goal::Inquire(part), out);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The file of a registry: one line `ID ADDRESS` for each assigned id.
+//!
+//! Without it, a restarted registry could not tell a new ring from one whose nodes are paused.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use chord_protocol::{Id, IdSpace, Peer};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::timeout;
+
+use crate::node_table::NodeTable;
+
+/// How long a starting registry tries to connect to a node.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+type Reservations = BTreeMap<Id, Arc<str>>;
+
+pub(crate) struct RegistryStorage {
+    path: PathBuf,
+    id_space: IdSpace,
+    /// The content of the file, once this process has written it.
+    stored: Arc<Mutex<Option<Reservations>>>,
+}
+
+impl RegistryStorage {
+    /// The file of the registry at this address. Each m has its own, because it is another ring.
+    pub(crate) fn open(directory: &Path, address: &str, id_space: IdSpace) -> anyhow::Result<Self> {
+        let create = fs::create_dir_all(directory);
+        create.with_context(|| format!("cannot create {}", directory.display()))?;
+        let address = address.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let path = directory.join(format!("{address}-m{}.ids", id_space.bits()));
+        Ok(Self { path, id_space, stored: Arc::default() })
+    }
+
+    /// Restores the ids of all nodes that may still run.
+    pub(crate) async fn load(&self, lease: Duration) -> anyhow::Result<NodeTable> {
+        let path = self.path.display();
+        let text = match fs::read_to_string(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+            text => text.with_context(|| format!("cannot read {path}"))?,
+        };
+        let mut probes = JoinSet::new();
+        for line in text.lines() {
+            let peer =
+                self.parse(line).with_context(|| format!("{path}: {line:?} is malformed"))?;
+            probes.spawn(async move {
+                (timeout(PROBE_TIMEOUT, TcpStream::connect(&*peer.address)).await, peer)
+            });
+        }
+        let mut table = NodeTable::new(self.id_space, lease);
+        for (connection, peer) in probes.join_all().await {
+            match connection {
+                // The process has exited. A paused one still accepts connections.
+                Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => (),
+                // For example, the name of a stopped container is unknown.
+                Ok(Err(_)) => table.restore(peer, false),
+                Ok(Ok(_)) | Err(_) => table.restore(peer, true),
+            }
+        }
+        Ok(table)
+    }
+
+    fn parse(&self, line: &str) -> Option<Peer> {
+        let (id, address) = line.split_once(' ')?;
+        let id = id.parse().ok().map(Id).filter(|id| self.id_space.contains(*id))?;
+        Some(Peer { id, address: address.into() })
+    }
+
+    /// Writes the ids if they have changed. It reads them under the lock, so that an older state
+    /// never replaces a newer one.
+    pub(crate) async fn store(
+        &self,
+        reservations: impl FnOnce() -> Reservations,
+    ) -> anyhow::Result<()> {
+        let mut stored = self.stored.clone().lock_owned().await;
+        let reservations = reservations();
+        if stored.as_ref() == Some(&reservations) {
+            return Ok(());
+        }
+        let lines: Vec<_> = reservations.iter().map(|(id, it)| format!("{id} {it}\n")).collect();
+        let path = self.path.clone();
+        // The task keeps the lock even if the caller cancels its request.
+        let write = move || {
+            chassis::disk::write_durably(&path, &lines.concat())?;
+            *stored = Some(reservations);
+            anyhow::Ok(())
+        };
+        spawn_blocking(write).await?
+    }
+}
