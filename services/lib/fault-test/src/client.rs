@@ -7,8 +7,8 @@ use std::time::Duration;
 use chassis::client::channel::Connector;
 use command::watch::view;
 use command::{Failure, Frontend, Node};
-use rand::Rng as _;
 use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -54,6 +54,15 @@ impl Client {
         // After an outage, a client does not send everything that it has missed.
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { number, random, frontend, recorder, interval, is_stopped }
+    }
+
+    /// Creates another client with an unused number, for work that runs at the same time as that of
+    /// this one. A workload can then have several kinds of clients, however few the user chooses.
+    pub fn fork(&mut self) -> Self {
+        let (number, random) = (self.recorder.new_client(), StdRng::from_rng(&mut self.random));
+        let (frontend, recorder) = (self.frontend.clone(), self.recorder.clone());
+        let (period, is_stopped) = (self.interval.period(), self.is_stopped.clone());
+        Self::new(number, random, frontend, recorder, period, is_stopped)
     }
 
     /// Waits until the next operation is due. Returns false when the client has to stop.

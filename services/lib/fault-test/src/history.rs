@@ -1,6 +1,7 @@
 //! The history: every operation of every client, with its times and its outcome.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -118,6 +119,7 @@ pub(crate) struct Recorder {
     /// An id that no other history has.
     pub(crate) run: String,
     started: Instant,
+    clients: AtomicU64,
     operations: Mutex<Vec<Operation>>,
     faults: OnceLock<Vec<Fault>>,
 }
@@ -125,7 +127,13 @@ pub(crate) struct Recorder {
 impl Recorder {
     pub(crate) fn new(started: Instant) -> Self {
         let run = format!("{:x}", chassis::seed());
-        Self { run, started, operations: Mutex::default(), faults: OnceLock::new() }
+        let clients = AtomicU64::new(0);
+        Self { run, started, clients, operations: Mutex::default(), faults: OnceLock::new() }
+    }
+
+    /// Returns the number of a new client.
+    pub(crate) fn new_client(&self) -> u64 {
+        self.clients.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Adds the faults, when the last one is over.

@@ -43,16 +43,16 @@ impl Load {
         let recorder = Arc::new(Recorder::new(Instant::now()));
         let (stop, is_stopped) = watch::channel(false);
         let mut random = StdRng::seed_from_u64(seed);
-        let mut client = |number| {
+        let mut client = || {
+            let number = recorder.new_client();
             let random = StdRng::seed_from_u64(random.random());
             let (frontend, recorder) = (frontend.clone(), recorder.clone());
             Client::new(number, random, frontend, recorder, period, is_stopped.clone())
         };
-        let mut running = JoinSet::new();
-        for number in 0..clients {
-            running.spawn((workload.client)(client(number)));
-        }
-        let final_client = client(clients);
+        // All clients have their numbers before the first one runs, because it may fork.
+        let all: Vec<_> = (0..clients).map(|_| client()).collect();
+        let final_client = client();
+        let running = all.into_iter().map(workload.client).collect();
         Self { recorder, frontend, clients: running, stop, final_client }
     }
 
