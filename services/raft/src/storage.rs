@@ -14,6 +14,8 @@
 //! gets its name once it is durable, the log names a snapshot once its file exists, and the entries
 //! in a snapshot are removed once the log names it.
 //!
+//! All writes go through [`chassis::disk`], so that the fault `power-loss` reveals a missing sync.
+//!
 //! The storage cannot detect a disk that loses synced data at the end of the log, because a damaged
 //! last frame looks like an unfinished write.
 

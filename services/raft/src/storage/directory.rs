@@ -5,7 +5,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
-use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, open_directory, replace_file};
+use chassis::disk;
+use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _};
 
 const UNFINISHED_SUFFIX: &str = ".new";
 const LOCK_FILE: &str = "LOCK";
@@ -14,8 +15,8 @@ const LOCK_FILE: &str = "LOCK";
 #[derive(Debug)]
 pub(super) struct Directory {
     pub(super) path: PathBuf,
-    /// The directory as a file. Syncing it makes its list of files durable.
-    file: File,
+    /// Renames files, and makes the list of files durable.
+    entries: disk::Directory,
     _lock: File,
 }
 
@@ -25,8 +26,8 @@ impl Directory {
         if !path.is_dir() {
             DirBuilder::new().recursive(true).mode(0o700).create(path).with_context(failed)?;
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-            let parent = open_directory(parent.unwrap_or(Path::new("."))).with_context(failed)?;
-            parent.sync_all().with_context(failed)?;
+            let parent = disk::Directory::open(parent.unwrap_or(Path::new(".")));
+            parent.and_then(|parent| parent.sync()).with_context(failed)?;
         }
         let lock = OpenOptions::new()
             .create(true)
@@ -44,12 +45,12 @@ impl Directory {
             ),
             Err(TryLockError::Error(error)) => return Err(error).with_context(failed),
         }
-        let file = open_directory(path).with_context(failed)?;
-        Ok(Self { path: path.to_owned(), file, _lock: lock })
+        let entries = disk::Directory::open(path).with_context(failed)?;
+        Ok(Self { path: path.to_owned(), entries, _lock: lock })
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        self.file.sync_all()
+        self.entries.sync()
     }
 
     pub(super) fn names(&self) -> io::Result<Vec<String>> {
@@ -79,21 +80,22 @@ impl Directory {
     pub(super) fn create(
         &self,
         name: &str,
-        fill: impl FnOnce(&mut File) -> io::Result<()>,
-    ) -> io::Result<File> {
-        let unfinished = self.path.join(format!("{name}{UNFINISHED_SUFFIX}"));
-        let mut file = OpenOptions::new()
+        fill: impl FnOnce(&mut disk::File) -> io::Result<()>,
+    ) -> io::Result<disk::File> {
+        let unfinished = format!("{name}{UNFINISHED_SUFFIX}");
+        let file = OpenOptions::new()
             .create(true)
             .truncate(true)
             .read(true)
             .write(true)
             .mode(0o600)
-            .open(&unfinished)?;
+            .open(self.path.join(&unfinished))?;
+        let mut file = disk::File::new(file);
         let filled = fill(&mut file).and_then(|()| file.sync_all());
-        let renamed = filled.and_then(|()| replace_file(&unfinished, &self.path.join(name)));
+        let renamed = filled.and_then(|()| self.entries.rename(&unfinished, name));
         if let Err(error) = renamed {
             // The disk may be full, so the unfinished file should not take up space.
-            let _ = fs::remove_file(&unfinished);
+            let _ = self.remove(&unfinished);
             return Err(error);
         }
         self.sync()?;

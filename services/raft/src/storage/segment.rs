@@ -3,11 +3,11 @@
 //! A segment is filled with zeros in advance. Writes then need no metadata update of the file
 //! system, and any other bytes after the last frame belong to an incomplete one.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 
 use bytes::Bytes;
-use chassis::platform::FileExt as _;
+use chassis::disk::File;
 
 use super::directory::Directory;
 use super::frame::{ALIGNMENT, Header, Origin};
@@ -54,6 +54,10 @@ impl Segment {
         let path = directory.path.join(name(sequence));
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let size = file.metadata()?.len();
+        let file = File::new(file);
+        // A killed process may have written its last frame without syncing it. This process has
+        // read the frame from the page cache, and will acknowledge its entries.
+        file.sync_data()?;
         Ok(Self { sequence, header, file, size, end })
     }
 
