@@ -13,11 +13,11 @@ use super::nodes::{Destination, Target};
 use super::request::store;
 use super::{CallProgress, Client};
 
-/// Nodes send at least one message every ten seconds to each watch.
-const SILENCE_LIMIT: Duration = Duration::from_secs(25);
+/// Nodes send at least one message every two seconds to each watch.
+const SILENCE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Every change of the keys with a prefix, in order and exactly once. When its node fails, the
-/// watch continues on another one.
+/// Every change of the keys with a prefix, in order and exactly once. When its node fails or is
+/// cut off from the leader, the watch continues on another one.
 #[derive(Debug)]
 pub struct Watch {
     client: Client,

@@ -3,6 +3,10 @@
 //! A watcher receives every change in order and exactly once. The node closes its stream when it
 //! reads too slowly, or when an installed snapshot hides changes from this node. The client can
 //! then continue after the last version that it received.
+//!
+//! A node that is cut off from the leader applies no changes, and its watchers could not tell that
+//! from a store without writes. So the node confirms with a linearizable read that it is up to
+//! date, before a watch starts and before each keep-alive response. Otherwise it closes the watch.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -11,9 +15,10 @@ use std::time::Duration;
 
 use proto::ensemble::raft::v1 as pb;
 use protocol::{Input, RequestId};
-use raft_protocol::store::{Compacted, Event, Key};
-use raft_protocol::{Index, Request};
+use raft_protocol::store::{Compacted, Event, Key, Query};
+use raft_protocol::{Index, Request, Route};
 use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
@@ -29,7 +34,10 @@ const QUEUE_BYTES_LIMIT: usize = 8 << 20;
 const WATCHERS_LIMIT: usize = 1024;
 /// The maximum number of events from the history in one response, unless a single version has more.
 const EVENTS_LIMIT: usize = 1024;
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a node may take to confirm that it is up to date. An election takes less.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+const CONFIRM_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 type Sender = mpsc::Sender<Result<pb::WatchResponse, Status>>;
 
@@ -166,6 +174,7 @@ impl Service {
         after: Option<u64>,
     ) -> Result<impl Stream<Item = Result<pb::WatchResponse, Status>> + Send + use<>, Status> {
         self.check_membership()?;
+        self.confirm_up_to_date().await?;
         let (sender, receiver) = mpsc::channel(QUEUE_LIMIT);
         let queued_bytes = Arc::<AtomicUsize>::default();
         let request_id = self.0.pending_requests.request_id();
@@ -193,10 +202,14 @@ impl Service {
     }
 
     /// Sends the current version to a watcher periodically, and closes the watch when this node
-    /// stops or was removed from the cluster.
+    /// stops, was removed from the cluster or is not up to date.
     async fn send_keep_alives(self, request_id: RequestId) {
         let mut shutdown = self.0.shutdown.clone();
         loop {
+            let confirmed = async {
+                sleep(KEEP_ALIVE_INTERVAL).await;
+                self.confirm_up_to_date().await
+            };
             tokio::select! {
                 () = shutdown.requested() => {
                     return self.0.watchers.close(request_id, shutting_down());
@@ -204,12 +217,32 @@ impl Service {
                 status = self.wait_for_removal() => {
                     return self.0.watchers.close(request_id, status);
                 }
-                () = tokio::time::sleep(KEEP_ALIVE_INTERVAL) => (),
+                confirmed = confirmed => {
+                    if let Err(status) = confirmed {
+                        return self.0.watchers.close(request_id, status);
+                    }
+                }
             }
             if !self.0.watchers.send_keep_alive(request_id) {
                 return;
             }
         }
+    }
+
+    /// Waits until this node has applied everything that the leader has committed. Knowing a leader
+    /// is not enough, because a node whose responses are lost receives heartbeats but no entries.
+    async fn confirm_up_to_date(&self) -> Result<(), Status> {
+        // Any key will do.
+        let read = |id| Request::Read(id, Query::Get(b"watch"[..].into()), Route::Forward);
+        let confirmed = async {
+            while self.submit(Route::Forward, read).await.is_err() {
+                sleep(CONFIRM_RETRY_INTERVAL).await;
+            }
+        };
+        timeout(CONFIRM_TIMEOUT, confirmed).await.map_err(|_| {
+            let message = "this node reaches no leader, so its watch would miss changes".to_owned();
+            status_with_reason(Code::Unavailable, "NO_LEADER", message, [])
+        })
     }
 
     /// Waits until this node was removed from the cluster, and returns the status for its clients.

@@ -3,8 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use chassis::client::channel::Connector;
 use chassis::client::health::{self, Status};
+use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::raft::v1 as pb;
+use raft::client::{Client, Error, Options};
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, TEST_TIMEOUT, get, put};
@@ -85,6 +88,26 @@ async fn new_member_catches_up_by_snapshot() {
     cluster.remove(3).await;
     cluster.run(3);
     cluster.wait_for_voter(3).await;
+}
+
+#[tokio::test]
+async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
+    let cluster = Cluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
+    let (connector, mut session) = (Connector::new(None), cluster.client().session());
+    // If only its responses are lost, the node still receives heartbeats and knows a leader.
+    for direction in [Direction::Both, Direction::Out] {
+        let address = cluster.address(cluster.leader_and_follower().await.1);
+        let client = Client::new(connector.clone(), [address], Options::default()).unwrap();
+        let mut watch = client.watch("", None).await.unwrap();
+        let partition = Injection::Partition { peers: Vec::new(), direction };
+        partition.inject(&connector, address).await.unwrap();
+        let result = tokio::time::timeout(TEST_TIMEOUT, watch.next()).await.expect("it is silent");
+        assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+        let version = session.send(put("during", "1")).await.unwrap().version;
+        Injection::Heal.inject(&connector, address).await.unwrap();
+        cluster.wait_for_replication().await;
+        assert_eq!(watch.next().await.unwrap().version, version);
+    }
 }
 
 #[tokio::test]
