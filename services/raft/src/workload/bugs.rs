@@ -1,10 +1,14 @@
 //! The bugs that `ensemble test raft --bug NAME` injects into Raft in the simulator.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use fault_test::{InjectedBug, Model, Mutation, Outcome, persist_last, simulate};
+use fault_test::{
+    FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, Run, persist_last, simulate,
+};
 use protocol::{Effect, Input, NodeId, RequestId};
-use raft_protocol::store::{Action, Condition, Item, Query, StoreResponse};
+use raft_protocol::store::{Action, Condition, Event, Item, Query, StoreResponse};
 use raft_protocol::{
     Config, Configuration, EntryId, Error, Index, Member, MemberRole, Message, Notification, Raft,
     Record, Request, RequestVote, RequestVoteResponse, Route, ServerEvent, Term,
@@ -13,59 +17,118 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
+/// The longest time between a write and the end of its sync in the simulator.
+const SYNC_TIME: Duration = Duration::from_millis(6);
+
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "persist-after-send",
         about: "A node responds before its vote or its entries are on disk",
-        run: |seed| {
-            simulate::<Cluster>(seed, Mutation { effects: persist_last, ..Mutation::default() })
-        },
+        run: persist_after_send,
     },
     InjectedBug {
         name: "forget-vote",
-        about: "A node forgets that it has voted, and votes again in the same term",
-        run: |seed| {
-            simulate::<Cluster>(seed, Mutation { effects: vote_again, ..Mutation::default() })
-        },
+        about: "A node does not store its vote, and votes again in the same term after a restart",
+        run: forget_vote,
     },
     InjectedBug {
         name: "vote-for-anyone",
         about: "A node votes for candidates whose log lacks entries",
         run: |seed| {
-            simulate::<Cluster>(seed, Mutation { input: claim_longest_log, ..Mutation::default() })
+            let (input, cause) = (claim_longest_log, describe_wrong_vote);
+            simulate::<Cluster>(seed, Mutation { input, cause, ..Mutation::default() })
         },
     },
     InjectedBug {
         name: "read-locally",
         about: "A node serves reads from its own copy without confirming them with a quorum",
         run: |seed| {
-            simulate::<Cluster>(seed, Mutation { input: read_locally, ..Mutation::default() })
+            let (input, cause) = (read_locally, describe_local_read);
+            simulate::<Cluster>(seed, Mutation { input, cause, ..Mutation::default() })
         },
     },
 ];
 
-fn vote_again(_: &Raft, mut effects: Vec<Effect<Raft>>) -> Vec<Effect<Raft>> {
-    for effect in &mut effects {
-        if let Effect::Send(
-            _,
-            Message::RequestVoteResponse(RequestVoteResponse {
-                vote_granted, pre_vote: false, ..
-            }),
-        ) = effect
-        {
-            *vote_granted = true;
-        }
-    }
-    effects
+// A mutation leaves here what it has removed, for the description of the step that follows.
+thread_local! {
+    static FORGOTTEN_VOTE: Cell<Option<(Term, NodeId)>> = const { Cell::new(None) };
+    static CANDIDATE_LOG: Cell<Option<EntryId>> = const { Cell::new(None) };
 }
 
-/// Lets each candidate claim the longest log.
+fn persist_after_send(seed: u64) -> Run {
+    let (effects, cause) = (persist_last, describe_early_response);
+    let mut run = simulate::<Cluster>(seed, Mutation { effects, cause, ..Mutation::default() });
+    // An early response does harm only if its node crashes before the sync.
+    run.causes.retain_mut(|(at, cause)| {
+        let crash = format!("{} crashes", cause.split(' ').next().unwrap_or_default());
+        cause.push_str(", and crashes");
+        run.events
+            .iter()
+            .any(|(time, event)| (*at..=*at + SYNC_TIME).contains(time) && *event == crash)
+    });
+    run
+}
+
+fn describe_early_response(node: NodeId, _: &Raft, effects: &[Effect<Raft>]) -> Option<String> {
+    let Some(Effect::Persist(record)) = effects.last() else { return None };
+    effects.iter().find_map(|effect| {
+        let Effect::Send(to, message) = effect else { return None };
+        if let (Message::AppendEntriesResponse(_), Record::Append(entries)) = (message, record) {
+            let index = entries.last()?.index;
+            return Some(format!("{node} acknowledges entry {index} to {to} before it is on disk"));
+        }
+        let term = granted_vote(message)?.0;
+        Some(format!("{node} votes for {to} in term {term} before the vote is on disk"))
+    })
+}
+
+fn forget_vote(seed: u64) -> Run {
+    let cause = |node, _: &Raft, _: &[Effect<Raft>]| {
+        let (term, vote) = FORGOTTEN_VOTE.take()?;
+        Some(format!("{node} has forgotten its vote for {vote} in term {}", term.0))
+    };
+    let mutation = Mutation { records: remove_votes, cause, ..Mutation::default() };
+    let mut run = simulate::<Cluster<true>>(seed, mutation);
+    // Only the votes of the term with two leaders matter.
+    if let Some((_, term)) = run.violation.as_ref().and_then(|it| it.split_once(" in term ")) {
+        run.causes.retain(|(_, cause)| cause.ends_with(&format!(" {term}")));
+    }
+    run
+}
+
+fn remove_votes(mut records: Vec<Record>) -> Vec<Record> {
+    FORGOTTEN_VOTE.set(None);
+    for record in &mut records {
+        if let Record::HardState(term, vote) = record {
+            FORGOTTEN_VOTE.set(vote.take().map(|vote| (*term, vote)));
+        }
+    }
+    records
+}
+
+/// Disables the election restriction: each candidate seems to have the longest log.
 fn claim_longest_log(_: &Raft, mut input: Input<Raft>) -> Option<Input<Raft>> {
     if let Input::Message(_, Message::RequestVote(RequestVote { term, last_log, .. })) = &mut input
     {
+        CANDIDATE_LOG.set(Some(*last_log));
         *last_log = EntryId { index: Index(1 << 40), term: *term };
     }
     Some(input)
+}
+
+fn describe_wrong_vote(node: NodeId, raft: &Raft, effects: &[Effect<Raft>]) -> Option<String> {
+    let (theirs, own) = (CANDIDATE_LOG.take()?, raft.entry(raft.stats().last)?.id());
+    let (candidate, term) = effects.iter().find_map(|effect| {
+        let Effect::Send(to, message) = effect else { return None };
+        Some((to, granted_vote(message)?.0))
+    })?;
+    let end = |last: EntryId| format!("entry {} of term {}", last.index, last.term.0);
+    ((theirs.term, theirs.index) < (own.term, own.index)).then(|| {
+        let (theirs, own) = (end(theirs), end(own));
+        format!(
+            "{node} has {own}, but votes in term {term} for {candidate}, which ends at {theirs}"
+        )
+    })
 }
 
 fn read_locally(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
@@ -81,15 +144,62 @@ fn read_locally(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
     }
 }
 
-/// A cluster and its clients in the simulator.
-#[derive(Default)]
-struct Cluster {
-    last_value: u64,
-    leaders: BTreeMap<Term, NodeId>,
+fn describe_local_read(node: NodeId, _: &Raft, effects: &[Effect<Raft>]) -> Option<String> {
+    let [Effect::Notify(Notification::Response(_, StoreResponse::Item(_), applied))] = effects
+    else {
+        return None;
+    };
+    Some(format!("{node} serves a read alone, from its copy up to version {applied}"))
 }
 
-impl Model for Cluster {
+/// Returns the term if the message grants a vote.
+fn granted_vote(message: &Message) -> Option<Term> {
+    let Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }) =
+        message
+    else {
+        return None;
+    };
+    (*vote_granted && !pre_vote).then_some(*term)
+}
+
+/// A cluster and its clients in the simulator. With `CLOSE_ELECTIONS`, a term often has several
+/// candidates, and a node can restart while their requests are still on the way.
+#[derive(Default)]
+struct Cluster<const CLOSE_ELECTIONS: bool = false> {
+    last_value: u64,
+    leaders: BTreeMap<Term, NodeId>,
+    /// The change that each entry has made, and the node that applied it first.
+    applied: BTreeMap<Index, (NodeId, String)>,
+}
+
+impl<const CLOSE_ELECTIONS: bool> Cluster<CLOSE_ELECTIONS> {
+    /// Checks that all nodes apply the same entry at an index (State Machine Safety).
+    fn check_change(&mut self, node: NodeId, event: &Event) -> Result<(), String> {
+        let value = event.item.as_ref().map(|item| String::from_utf8_lossy(&item.value));
+        let change =
+            format!("{}={}", String::from_utf8_lossy(&event.key), value.unwrap_or_default());
+        let index = event.version;
+        let (first, expected) = self.applied.entry(index).or_insert_with(|| (node, change.clone()));
+        match *expected == change {
+            true => Ok(()),
+            false => Err(format!(
+                "{node} applies {change} as entry {index}, where {first} has applied {expected}"
+            )),
+        }
+    }
+}
+
+impl<const CLOSE_ELECTIONS: bool> Model for Cluster<CLOSE_ELECTIONS> {
     type Protocol = Raft;
+
+    fn fault_profile(default: FaultProfile) -> FaultProfile {
+        let ms = Duration::from_millis;
+        let crashes = Some(FaultRate { interval: ms(60), duration: ms(3) });
+        match CLOSE_ELECTIONS {
+            true => FaultProfile { latency: ms(1)..=ms(60), crashes, ..default },
+            false => default,
+        }
+    }
 
     fn node(me: NodeId, records: Vec<Record>, seed: u64) -> Raft {
         let member = |id| {
@@ -97,7 +207,11 @@ impl Model for Cluster {
             (NodeId(id), Member { address, role: MemberRole::Voter })
         };
         let initial_members = Configuration { members: (1..=Self::NODES).map(member).collect() };
-        Raft::new(Config::new(me), initial_members, records, StdRng::seed_from_u64(seed))
+        let mut config = Config::new(me);
+        if CLOSE_ELECTIONS {
+            config.election_timeout = Duration::from_millis(150)..=Duration::from_millis(170);
+        }
+        Raft::new(config, initial_members, records, StdRng::seed_from_u64(seed))
     }
 
     fn request(
@@ -130,6 +244,9 @@ impl Model for Cluster {
     }
 
     fn check(&mut self, node: NodeId, notification: &Notification) -> Result<(), String> {
+        if let Notification::KeysChanged(events) = notification {
+            return events.iter().try_for_each(|event| self.check_change(node, event));
+        }
         let Notification::Event(ServerEvent::BecameLeader(term)) = notification else {
             return Ok(());
         };
@@ -141,15 +258,7 @@ impl Model for Cluster {
     }
 
     fn describe_message(from: NodeId, to: NodeId, message: &Message) -> Option<String> {
-        let Message::RequestVoteResponse(RequestVoteResponse {
-            term,
-            vote_granted: true,
-            pre_vote: false,
-        }) = message
-        else {
-            return None;
-        };
-        Some(format!("{from} votes for {to} in term {}", term.0))
+        Some(format!("{from} votes for {to} in term {}", granted_vote(message)?.0))
     }
 
     fn describe_notification(node: NodeId, notification: &Notification) -> Option<String> {
@@ -181,8 +290,19 @@ mod tests {
 
     #[test]
     fn checker_finds_every_injected_bug_and_nothing_else() {
-        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
-            simulate::<Cluster>(seed, Mutation::default())
+        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| match seed % 2 {
+            0 => simulate::<Cluster>(seed, Mutation::default()),
+            _ => simulate::<Cluster<true>>(seed, Mutation::default()),
         });
+    }
+
+    #[test]
+    fn counterexample_of_each_bug_shows_its_cause() {
+        for bug in BUGS {
+            let found =
+                (0..1_000).find_map(|seed| fault_test::find(&crate::WORKLOAD, bug.run, seed, 1));
+            let events = found.unwrap().events;
+            assert!(events.iter().any(|(_, line)| line.starts_with("bug: ")), "{events:?}");
+        }
     }
 }
