@@ -1,12 +1,31 @@
-//! The workload of `ensemble test raft`: clients use a few shared keys, one of them watches all
-//! changes, and the history must be linearizable.
+//! The workload of `ensemble test raft`. All clients read and write a few shared keys, and their
+//! history must be linearizable. The first client also starts those of the other guarantees:
+//!
+//! | file | its client |
+//! |---|---|
+//! | `watch.rs` | watches the shared keys |
+//! | `leases.rs` | holds short leases, which expire or are revoked |
+//! | `sessions.rs` | writes keys once in one session, and repeats its commands |
+//! | `members.rs` | removes and adds members, forces snapshots, and transfers leadership |
+//! | `copies.rs` | reads each node's own copy in the end |
 
 mod bugs;
+mod calls;
+mod copies;
+#[cfg(test)]
+mod histories;
+mod leases;
+mod limits;
+mod members;
+mod progress;
+mod sessions;
+mod watch;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, SequentialModel, Violation,
+    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, SequentialModel, Timing,
     Workload,
 };
 use pb::condition::Condition as WireCondition;
@@ -14,58 +33,113 @@ use proto::ensemble::raft::v1 as pb;
 use rand::Rng as _;
 use serde_json::{Value, json};
 
-use crate::client::{self, Error, Options, deleted};
+use self::calls::connect;
+use crate::client::{Error, deleted};
 
 /// Few keys, so that the clients contend for them.
 const KEYS: u32 = 5;
+/// More than one, so that a fault is more likely to hit the node of a watch.
+const WATCHES: usize = 2;
 
 /// The fault test of the replicated store.
 pub static WORKLOAD: Workload = Workload {
     system: "raft",
-    about: "Clients read, set and delete five shared keys, partly on condition, and half of them \
-            in sessions. One client watches all changes.",
+    about: "Clients read, set and delete five shared keys. Others watch the changes, hold leases, \
+            repeat the commands of a session, and remove and add members.",
     client: |client| match client.number {
-        0 => Box::pin(watch(client)),
+        0 => Box::pin(run_all_kinds(client)),
         _ => Box::pin(read_and_write(client)),
     },
-    finish: None,
-    check: |history| vec![check_linearizability(history), check_watch(history)],
-    limits: &[],
+    finish: Some(|client| Box::pin(finish(client))),
+    check: |history| {
+        vec![
+            check_linearizability(history),
+            copies::check(history),
+            progress::check(history),
+            sessions::check(history),
+            watch::check_order(history),
+            watch::check_progress(history),
+            leases::check_duration(history),
+            leases::check_end(history),
+            members::check_listings(history),
+            members::check_complete(history),
+        ]
+    },
+    limits: limits::LIMITS,
     nemesis: NemesisConfig {
-        kinds: FaultKind::IN_MEMORY,
+        role: "raft-node",
+        // The others reject a wiped node until an operator removes it and adds it again.
+        kinds: &[
+            FaultKind::Kill,
+            FaultKind::KillAll,
+            FaultKind::PowerLoss,
+            FaultKind::Freeze,
+            FaultKind::MajorityLoss,
+            FaultKind::Partition,
+            FaultKind::OneWayPartition,
+            FaultKind::Bridge,
+            FaultKind::Delay,
+            FaultKind::Loss,
+        ],
         // A majority keeps running.
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_target: |view| view["role"] == "leader",
-        ..NemesisConfig::of_processes("raft-node")
+        is_recovered: has_one_leader,
+        // With a short log, a node that was down for a few seconds needs a snapshot. A long fault
+        // exceeds the 10 s that a request, a watch or an outage may take.
+        timing: Timing {
+            settings: &[("RAFT_LOG_KIB", "64")],
+            ..Timing::with_long_fault(Duration::from_secs(13))
+        },
+        // A long fault exceeds a lease, and the time until a node closes its watches.
+        quick_timing: Timing {
+            settings: &[("RAFT_LOG_KIB", "16")],
+            ..Timing::with_long_fault(Duration::from_millis(2_500))
+        },
     },
     bugs: bugs::BUGS,
 };
 
-fn connect(client: &Client) -> Result<client::Client, Error> {
-    let options = Options { deadline: client.deadline(), ..Options::default() };
-    client::Client::new(client.connector(), client.addresses("raft"), options)
+/// Whether all members follow one leader. The workload may have removed a node.
+fn has_one_leader(views: &[Value]) -> bool {
+    views.iter().filter(|view| view["role"] == "leader").any(|leader| {
+        let members = leader["members"].as_array().map_or(&[][..], Vec::as_slice);
+        let is_member = |view: &&Value| members.iter().any(|member| member["id"] == view["id"]);
+        views.iter().filter(is_member).all(|view| view["leader"] == leader["id"])
+    })
 }
 
-async fn watch(mut client: Client) -> Result<(), Failure> {
-    let (store, prefix) = (connect(&client)?, format!("{}/", client.run()));
-    let mut changes = loop {
-        match client.wait_for(store.watch(prefix.clone(), None)).await {
-            None => return Ok(()),
-            // On a busy machine, the first connection may take longer than a call.
-            Some(Err(Error::Unavailable(_))) => (),
-            Some(opened) => break opened?,
-        }
-    };
-    while let Some(change) = client.wait_for(changes.next()).await {
-        // After an error, the watch continues where it was.
-        if let Ok(event) = change {
-            let key = event.item.unwrap_or_default().key;
-            let key = String::from_utf8_lossy(&key[prefix.len()..]);
-            let change = json!({ "key": key, "version": event.version });
-            client.begin("watch", json!({})).succeeded(change);
-        }
+/// Runs a client of each kind, so that every guarantee is checked with any number of clients.
+async fn run_all_kinds(mut client: Client) -> Result<(), Failure> {
+    for _ in 0..WATCHES {
+        // It ends during `finish`.
+        tokio::spawn(watch::run(client.fork()));
     }
-    Ok(())
+    let (leases, sessions) = (leases::run(client.fork()), sessions::run(client.fork()));
+    let (members, registers) = (members::run(client.fork()), read_and_write(client.fork()));
+    let until_stopped = async {
+        let both = async { tokio::try_join!(leases, sessions) };
+        client.wait_for(both).await.transpose()
+    };
+    tokio::try_join!(members, registers, until_stopped).map(drop)
+}
+
+/// Restores the members, completes what a short run has left unchecked, and reads every node.
+async fn finish(mut client: Client) -> Result<(), Failure> {
+    let needs_snapshot = !copies::has_forced_snapshot(&client.history());
+    // The checkers report a cluster that stays incomplete, so the other steps still run.
+    let restored = members::restore(&client, needs_snapshot).await;
+    watch::finish(&client).await?;
+    leases::finish(&client).await?;
+    let writer = sessions::finish(&mut client).await?;
+    if restored.is_ok() {
+        // A removal with an unknown outcome may have taken effect by now.
+        members::restore(&client, false).await?;
+    }
+    let nodes = members::list_at_each_node(&client).await?;
+    copies::read(&client, &nodes, writer.lease).await?;
+    writer.close().await;
+    restored
 }
 
 async fn read_and_write(mut client: Client) -> Result<(), Failure> {
@@ -144,36 +218,4 @@ fn check_linearizability(history: &History) -> CheckResult {
     let title = "Reads and writes are linearizable: every read sees the latest write";
     let result = SequentialModel::Store.check(history, "raft/linearizable", title);
     result.expect("the clients record the operations of this model")
-}
-
-/// Checks that the watch returns each change once and in order.
-fn check_watch(history: &History) -> CheckResult {
-    let version = |response: &Value| response["version"].as_u64();
-    let watched = history.succeeded("watch");
-    let watched = watched.filter_map(|(position, _, change)| Some((version(change)?, position)));
-    let watched: Vec<_> = watched.collect();
-    let seen: BTreeSet<_> = watched.iter().map(|(version, _)| *version).collect();
-    let out_of_order =
-        watched.windows(2).find(|pair| pair[1].0 <= pair[0].0).map(|pair| Violation {
-            reason: format!("the watch returned version {} after {}", pair[1].0, pair[0].0),
-            operations: pair.iter().map(|(_, position)| *position).collect(),
-        });
-    let changes = history.succeeded("put").chain(history.succeeded("delete"));
-    let missed = || {
-        let (first, last) = (*seen.first()?, *seen.last()?);
-        // The deletion of a key that does not exist changes nothing.
-        let changes = changes
-            .filter(|(_, call, response)| call.name == "put" || response["previous"].is_u64());
-        let mut versions =
-            changes.filter_map(|(position, _, response)| Some((version(response)?, position)));
-        versions.find(|(it, _)| (first..last).contains(it) && !seen.contains(it))
-    };
-    let violation = out_of_order.or_else(|| {
-        missed().map(|(version, position)| Violation {
-            reason: format!("the watch did not return version {version}"),
-            operations: vec![position],
-        })
-    });
-    let title = "A watch returns every change once and in order";
-    CheckResult::new("raft/gapless-watch", title, watched.len(), violation)
 }

@@ -289,15 +289,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checker_finds_every_injected_bug_and_nothing_else() {
-        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| match seed % 2 {
+    fn correct_algorithm_has_no_counterexample() {
+        let correct = |seed| match seed % 2 {
             0 => simulate::<Cluster>(seed, Mutation::default()),
             _ => simulate::<Cluster<true>>(seed, Mutation::default()),
-        });
+        };
+        let found = fault_test::find(&crate::WORKLOAD, correct, 0, 50);
+        assert!(found.is_none(), "{found:?}");
     }
 
     #[test]
-    fn counterexample_of_each_bug_shows_its_cause() {
+    fn each_bug_has_a_counterexample_that_shows_its_cause() {
         for bug in BUGS {
             let found =
                 (0..1_000).find_map(|seed| fault_test::find(&crate::WORKLOAD, bug.run, seed, 1));

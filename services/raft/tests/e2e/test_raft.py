@@ -85,22 +85,30 @@ def test_container_is_unprivileged(cluster, node):
     assert_unprivileged(node, [("volume", "/data")])
 
 
-def test_leader_in_a_minority_is_replaced_without_wrong_responses(cluster):
+def assert_leader_is_replaced(followers: int) -> None:
+    """Cuts off the leader and this many followers, which must then be alive but not ready."""
+    old = wait_until("there is a leader", leader)
+    minority = [old, *[node for node in NODES if node != old][:followers]]
+    with partition(minority):
+        started = time.monotonic()
+        wait_until("another node leads", lambda: leader() not in minority)
+        print(f"another leader after {time.monotonic() - started:.1f} s")
+        for node in minority:
+            wait_until(f"{node} is not ready", lambda it=node: not rpc.is_serving(port(it), STORE))
+            assert rpc.is_serving(port(node), ""), f"{node} is not alive"
+    wait_until_ready()
+
+
+def test_leader_in_a_minority_is_replaced(cluster):
+    assert_leader_is_replaced(followers=1)
+
+
+def test_isolated_leader_is_replaced_without_wrong_responses(cluster):
     reports = []
     fault_test = ("test", "raft", "--running", "--without-faults", "--for", "30s")
     with Background(lambda: reports.append(cli.ensemble(*fault_test))):
-        old = wait_until("there is a leader", leader)
-        minority = [old, next(node for node in NODES if node != old)]
-        with partition(minority):
-            started = time.monotonic()
-            wait_until("another node leads", lambda: leader() not in minority)
-            print(f"another leader after {time.monotonic() - started:.1f} s")
-            for node in minority:
-                wait_until(
-                    f"{node} is not ready", lambda it=node: not rpc.is_serving(port(it), STORE)
-                )
-                assert rpc.is_serving(port(node), ""), f"{node} is not alive"
-        wait_until_ready()
+        # The test removes one member at a time, and four voters tolerate only one fault.
+        assert_leader_is_replaced(followers=0)
     assert any(PASSED in report for report in reports), reports
 
 
@@ -116,9 +124,10 @@ def test_keys_survive_compose_down_and_up(cluster):
 
 
 def test_fault_test_passes_while_containers_are_killed_frozen_and_partitioned(cluster):
-    faults = ["--faults", "kill,freeze,partition", "--for", "10s"]
+    faults = ["--faults", "kill,power-loss,freeze,partition"]
     assert PASSED in cli.ensemble("test", "raft", "--running", *faults)
     wait_until_ready()
+    assert cli.ensemble("raft", "member", "list").count("voter") == len(NODES)
 
 
 # This test is the last one, because it removes the cluster.

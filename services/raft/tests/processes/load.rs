@@ -10,7 +10,8 @@ use testing::commands::frontend;
 pub(crate) struct Load(fault_test::Load);
 
 impl Load {
-    /// Starts clients, which send requests until [`Self::end`].
+    /// Starts clients, which send requests until [`Self::end`]. They change the members of a
+    /// cluster of three only then.
     pub(crate) fn start(cluster: &Cluster, clients: u64) -> Self {
         // The deadline is shorter than an outage, so that some outcomes are unknown.
         let frontend = frontend(&cluster.addresses(), Duration::from_millis(700));
