@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use chassis::client::channel::Connector;
 use chassis::client::inject::{self, Direction, Injection};
 use chassis::platform::{Signal, send_signal};
+use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand, value_parser};
 use command::{Frontend as _, Node};
 use fault_test::network;
@@ -60,10 +61,10 @@ enum Fault {
         #[command(flatten)]
         group: Group,
         /// The shortest delay in milliseconds
-        #[arg(long, value_name = "MS", default_value_t = 0, value_parser = value_parser!(u32).range(..=60_000))]
+        #[arg(long, value_name = "MS", default_value_t = 0, value_parser = milliseconds())]
         min_ms: u32,
         /// The longest delay in milliseconds [default: 200 more than the shortest]
-        #[arg(long, value_name = "MS", value_parser = value_parser!(u32).range(..=60_000))]
+        #[arg(long, value_name = "MS", value_parser = milliseconds())]
         max_ms: Option<u32>,
     },
     /// Drop messages of these services at random
@@ -88,6 +89,10 @@ struct Group {
     /// The services, separated by commas; `ensemble ps` lists them
     #[arg(value_name = "SERVICES", value_delimiter = ',', required = true)]
     services: Vec<String>,
+}
+
+fn milliseconds() -> RangedI64ValueParser<u32> {
+    value_parser!(u32).range(..=60_000)
 }
 
 fn probability(text: &str) -> Result<f64, &'static str> {
@@ -159,7 +164,7 @@ impl Services {
         for Node { service, address, .. } in &nodes {
             inject::peer_name(&self.connector, address).await.map_err(|reason| {
                 anyhow!(
-                    "{service}: {reason}; it must run with ENSEMBLE_FAULTS=on, and must not be frozen"
+                    "{service}: {reason}; it must run with ENSEMBLE_FAULTS=on, and not be frozen"
                 )
             })?;
         }

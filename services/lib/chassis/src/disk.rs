@@ -1,10 +1,10 @@
 //! Durable files, and the loss of their unsynced writes as an injected fault.
 //!
-//! A killed process loses nothing that it has written, because the page cache of the kernel survives
-//! it. Only a power loss shows whether a store syncs before it acknowledges. So with fault injection
-//! on, this module records how to undo each write and each rename until it is synced, and the fault
-//! `power-loss` undoes them all before the process exits. LazyFS (Ramos et al., "When Amnesia
-//! Strikes", VLDB 2024) does the same below the process, but needs FUSE.
+//! A killed process loses nothing that it has written, because the page cache of the kernel
+//! survives it. Only a power loss shows whether a store syncs before it acknowledges. So with fault
+//! injection on, this module records how to undo each write and each rename until it is synced, and
+//! the fault `power-loss` undoes them all before the process exits. LazyFS (Ramos et al., "When
+//! Amnesia Strikes", VLDB 2024) does the same below the process, but needs FUSE.
 //!
 //! The removal of a file is not undone, and a write is lost as a whole.
 

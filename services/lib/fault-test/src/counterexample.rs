@@ -114,7 +114,8 @@ fn check_run(workload: &Workload, run: Run) -> Option<Counterexample> {
     Some(Counterexample { seed: 0, attempts: 0, guarantee, reason, events, test_run })
 }
 
-/// Returns the operations of a violation, the events of that time, and the causes and faults before.
+/// Returns the operations of a violation, the events of that time, and the causes and faults
+/// before.
 fn explain(run: &Run, violation: &Violation) -> Vec<(Duration, String)> {
     let time = Duration::from_micros;
     let operations = violation.operations.iter();

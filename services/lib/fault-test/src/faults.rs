@@ -41,7 +41,8 @@ pub struct NemesisConfig {
     pub role: &'static str,
     /// The faults of a default run.
     pub kinds: &'static [FaultKind],
-    /// Returns how many nodes a kill, a wipe or a freeze may hit at once, given the number of nodes.
+    /// Returns how many nodes a kill, a wipe or a freeze may hit at once, given the number of
+    /// nodes.
     pub max_faulty: fn(usize) -> usize,
     /// Whether a node with this view is a preferred target, such as a leader. Half of the faults
     /// hit such a node.

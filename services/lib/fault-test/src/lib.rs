@@ -23,7 +23,6 @@ mod nemesis;
 pub mod network;
 mod observer;
 mod report;
-mod request_response;
 mod run;
 mod schedule;
 mod simulation;
@@ -48,9 +47,6 @@ pub use self::models::SequentialModel;
 pub use self::nemesis::Cluster;
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};
-pub use self::request_response::{
-    respond_to_each, simulate_service, swap_responses, truncate_randomly,
-};
 pub use self::run::{Options, Progress, run};
 pub use self::simulation::{ChangeEffects, Model, Mutation, Run, persist_last, simulate};
 pub use self::test_run::{Outage, TestRun};

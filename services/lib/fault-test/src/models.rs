@@ -19,7 +19,8 @@ pub enum SequentialModel {
     Store,
 }
 
-/// The operations that may have had an effect: their indexes in the history, and their translations.
+/// The operations that may have had an effect: their indexes in the history, and their
+/// translations.
 type Translated<T> = (Vec<usize>, Vec<T>);
 
 impl SequentialModel {

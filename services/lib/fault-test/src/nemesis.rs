@@ -9,7 +9,7 @@ use chassis::platform::Signal;
 use command::{Frontend, Node};
 use rand::Rng as _;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::faults::{Fault, FaultKind, NemesisConfig};
 use crate::history::Recorder;
@@ -213,7 +213,9 @@ impl Nemesis<'_> {
         let (local, remote) = self.pause(nodes);
         self.newest().stopped = services(&local);
         for node in local {
-            self.cluster.kill(&node.service).await.map_err(|error| error.to_string())?;
+            let killed = timeout(NODE_TIMEOUT, self.cluster.kill(&node.service)).await;
+            let killed = killed.map_err(|_| format!("{} did not die", node.service))?;
+            killed.map_err(|error| error.to_string())?;
         }
         self.request(&remote, Injection::Crash).await
     }

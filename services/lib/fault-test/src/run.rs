@@ -62,8 +62,8 @@ pub enum Progress {
     Waiting(String),
 }
 
-/// Runs a fault test until its faults are over, or until `interrupted` completes. In both cases, all
-/// faults are healed and the history so far is checked.
+/// Runs a fault test until its faults are over, or until `interrupted` completes. In both cases,
+/// all faults are healed and the history so far is checked.
 ///
 /// # Errors
 ///
@@ -206,7 +206,6 @@ impl Test<'_> {
         for episode in self.nemesis.schedule.round(kinds) {
             sleep(episode.pause).await;
             self.nemesis.run(episode).await;
-            sleep(self.options.timing.recovery_time).await;
             if !self.recover().await {
                 return false;
             }
@@ -218,6 +217,9 @@ impl Test<'_> {
     /// operations have succeeded as there are clients. Returns false if that takes too long.
     async fn recover(&mut self) -> bool {
         let Nemesis { config, observer, recorder, faults, .. } = &mut self.nemesis;
+        if faults.last().is_some_and(|fault| fault.recovered_us == u64::MAX) {
+            sleep(self.options.timing.recovery_time).await;
+        }
         let since_us = recorder.elapsed_us();
         let obstacle = || match observer.views() {
             Err(service) => Some(format!("{service} is still down")),

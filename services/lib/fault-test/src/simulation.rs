@@ -149,7 +149,8 @@ pub struct Run {
     pub history: History,
     /// The events of the nodes in plain words, with their times.
     pub events: Vec<(Duration, String)>,
-    /// The steps in which the bug struck. A counterexample shows the last ones before its violation.
+    /// The steps in which the bug struck. A counterexample shows the last ones before its
+    /// violation.
     pub causes: Vec<(Duration, String)>,
     /// The violation that [`Model::check`] or an assertion of the protocol found.
     pub violation: Option<String>,

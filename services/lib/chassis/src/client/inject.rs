@@ -123,7 +123,8 @@ impl Injection {
     }
 }
 
-/// Removes all faults of a process. Returns how many messages they have blocked, dropped or delayed.
+/// Removes all faults of a process. Returns how many messages they have blocked, dropped or
+/// delayed.
 pub async fn heal(connector: &Connector, address: &str) -> Result<u64, String> {
     let mut client = connect(connector, address).await?;
     let response = client.heal(request(pb::HealRequest {}, TIMEOUT)).await;

@@ -61,7 +61,8 @@ struct Reader {
     now_us: u64,
 }
 
-/// Reads the operations with these names. An operation without a second line has an unknown outcome.
+/// Reads the operations with these names. An operation without a second line has an unknown
+/// outcome.
 ///
 /// # Errors
 ///
