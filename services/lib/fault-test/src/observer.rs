@@ -73,6 +73,7 @@ struct ObservedNode {
     started: Option<u64>,
     view: Option<Value>,
     is_faulty: bool,
+    is_connected: bool,
     disconnects: u64,
 }
 
@@ -93,6 +94,7 @@ impl Observer {
             started: None,
             view: None,
             is_faulty: false,
+            is_connected: false,
             disconnects: 0,
         };
         let state = ObserverState {
@@ -184,8 +186,12 @@ impl ObserverState {
         let at_us = self.recorder.elapsed_us();
         let node = &mut self.nodes[index];
         node.key = report.key;
-        // The start time is computed from two clocks, so it varies a little.
-        if node.started.is_none_or(|known| known.abs_diff(report.started) > 1_000) {
+        // The start time is computed from two clocks, so it varies with the delay of a report. Only
+        // a new connection can lead to a new process.
+        let is_new_connection = !std::mem::replace(&mut node.is_connected, true);
+        if is_new_connection
+            && node.started.is_none_or(|known| known.abs_diff(report.started) > 1_000)
+        {
             node.started = Some(report.started);
         }
         match report.update {
@@ -203,6 +209,7 @@ impl ObserverState {
     }
 
     fn mark_down(&mut self, index: usize) {
+        self.nodes[index].is_connected = false;
         self.nodes[index].disconnects += 1;
         self.nodes[index].set_status(self.recorder.elapsed_us(), NodeStatus::Down);
         self.check(index);
