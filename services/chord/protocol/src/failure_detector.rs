@@ -101,6 +101,12 @@ impl Chord {
         }
     }
 
+    /// Whether a node has announced after this time that it leaves.
+    pub(crate) fn has_left_since(&self, id: Id, time: Duration) -> bool {
+        let memory = self.config.stabilize_interval * LEFT_TICKS;
+        self.detector.left.get(&id).is_some_and(|until| time + memory <= *until)
+    }
+
     pub(crate) fn has_pending(&self, id: Id) -> bool {
         self.pending.values().any(|sent| sent.peer.id == id)
     }

@@ -546,7 +546,11 @@ impl Chord {
                 self.end_superseded_term(out);
             }
             (Purpose::Repair(proposal), response) => self.on_repair(from, proposal, response, out),
-            (purpose, PeerResponse::Info(info)) => self.on_node_info(from, &purpose, info, out),
+            (purpose, PeerResponse::Info(mut info)) => {
+                // The response may be older than the announcement.
+                info.member &= !self.has_left_since(from.id, since);
+                self.on_node_info(from, &purpose, info, out);
+            }
             // After a `WrongProposal`, the next renewal of the lease ends the term.
             (_, _) => self.totals.ignored += 1,
         }

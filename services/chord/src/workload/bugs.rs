@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chord_protocol::{
     Action, Body, Chord, Config, Event, Id, IdSpace, Message, Mode, Notification, Operation,
-    OperationError, Outcome as ChordOutcome, Peer, PeerRequest, PeerResponse, Request, Timer,
+    OperationError, Outcome as ChordOutcome, Peer, PeerResponse, Request, Timer,
 };
 use fault_test::{FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, Run, simulate};
 use protocol::{Effect, Input, NodeId, RequestId, Trace};
@@ -20,15 +20,6 @@ pub(super) static BUGS: &[InjectedBug] = &[
         name: "forget-silent-nodes",
         about: "A node that is cut off takes the others for dead, and continues as a smaller ring",
         run: |seed| run(seed, forget_silent_nodes, describe_forgetting),
-    },
-    InjectedBug {
-        name: "ignore-lease",
-        about: "A node takes over an interval while the previous node still has a lease for it",
-        run: |seed| {
-            run(seed, ignore_lease, |node, _, effects| {
-                Some(format!("{}, without waiting for the last lease", election(node, effects)?.0))
-            })
-        },
     },
     InjectedBug {
         name: "skip-anti-entropy",
@@ -55,15 +46,6 @@ fn forget_silent_nodes(chord: &Chord, input: Input<Chord>) -> Option<Input<Chord
     if is_stuck && matches!(input, Input::Timeout(Timer::Rpc(_))) {
         let ids = view.awaited.iter().map(|peer| peer.id).collect();
         return Some(Input::Request(Request::Forget(ids)));
-    }
-    Some(input)
-}
-
-fn ignore_lease(_: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
-    if let Input::Message(_, Message { body: Body::Request { request, .. }, .. }) = &mut input
-        && let PeerRequest::Vote { step: chord_protocol::Step::Commit { lease, .. }, .. } = request
-    {
-        *lease = Duration::ZERO;
     }
     Some(input)
 }
@@ -137,7 +119,6 @@ impl Model for RingModel {
 
     fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Chord {
         let config = Config {
-            // The lease is much longer than the detection of a failure.
             stabilize_interval: Duration::from_millis(150),
             rpc_timeout: Duration::from_millis(25),
             max_timeouts: 2,

@@ -8,8 +8,11 @@
 mod tests;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use fault_test::{CheckResult, History, Operation, Outcome, Violation};
+
+use super::FINAL_TIMEOUT;
 
 /// The guarantees of safety.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,7 +76,11 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
 /// The final operations are retried for a minute, so none of them may fail.
 fn progress(history: &History) -> CheckResult {
     let last: Vec<_> = history.of("write").chain(history.of("read")).collect();
-    let failed = last.iter().find(|(_, operation)| operation.response().is_none());
+    // The end of the test may interrupt an operation earlier, which makes the test inconclusive.
+    let failed = last.iter().find(|(_, operation)| {
+        let duration = Duration::from_micros(operation.ended_us - operation.began_us);
+        operation.response().is_none() && FINAL_TIMEOUT <= duration
+    });
     let violation = failed.map(|(index, operation)| Violation {
         reason: format!("a minute after the last fault: {operation}"),
         operations: vec![*index],

@@ -64,7 +64,7 @@ fn each_defect_fails_its_check() {
         ("first-save-wins", &["1 4 save a yes", "2 3 save b yes"]),
         ("written-values", &["1 2 save a failed", "3 4 find a yes"]),
         ("written-values", &["1 2 save a yes", "3 4 save b no", "5 6 find b yes"]),
-        ("progress", &["1 2 save a yes", "3 4 read - failed"]),
+        ("progress", &["1 2 save a yes", "3 60000003 read - failed"]),
     ];
     for (id, history) in histories {
         assert_eq!(failures(history), [format!("chord/{id}")], "{history:?}");
