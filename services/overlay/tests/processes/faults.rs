@@ -120,7 +120,7 @@ async fn delay_drop_and_crash_take_effect() {
     cluster.wait_until_complete().await;
 
     // The crash also breaks this connection.
-    faults.crash(CrashRequest {}).await.unwrap_err();
+    faults.crash(CrashRequest::default()).await.unwrap_err();
     assert_eq!(cluster.process('C').wait_for_exit(TIMEOUT).await.code(), Some(137));
     cluster.run('C');
     cluster.wait_until_complete().await;
