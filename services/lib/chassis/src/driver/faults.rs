@@ -236,7 +236,7 @@ impl NetworkFaults {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn partition_holds_back_messages_of_one_direction_until_it_heals() {
         let faults = InjectedFaults::default();
         let network = faults.network();
@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(faults.heal(), 1);
         faults.block_incoming(&[]);
         let mut message = std::pin::pin!(network.transmit(Flow::Incoming));
-        assert!(tokio::time::timeout(Duration::from_secs(60), &mut message).await.is_err());
+        assert!(tokio::time::timeout(2 * RETRANSMISSION_TIMEOUT, &mut message).await.is_err());
         faults.heal();
         message.await;
         assert_eq!(faults.heal(), 0);
