@@ -36,6 +36,8 @@ pub(crate) struct Joining {
     in_progress: bool,
     /// When each contact last reported that it is joining too.
     joiners: BTreeMap<Id, Duration>,
+    /// Until when it must not create a ring, because a node with a smaller id may do so.
+    yields_until: Duration,
     /// The last requests that have timed out.
     timed_out: VecDeque<RequestId>,
     /// How often the timeout of its requests was doubled.
@@ -52,7 +54,8 @@ impl Chord {
         };
         // Of several joining nodes, the one with the smallest id starts the ring.
         let may_create = self.config.create_after.is_some_and(|wait| since + wait <= now)
-            && self.contacts.iter().all(|peer| me < peer.id);
+            && self.contacts.iter().all(|peer| me < peer.id)
+            && joining.yields_until <= now;
         let is_joining =
             |peer: &Peer| joining.joiners.get(&peer.id).is_some_and(|at| now < *at + report_time);
         if may_create && self.contacts.iter().all(is_joining) {
@@ -113,6 +116,17 @@ impl Chord {
         self.ring = Some(ring);
         if !self.contacts.contains(from) && self.contacts.len() < CONTACTS_LIMIT {
             self.contacts.push(from.clone());
+        }
+    }
+
+    /// Reporting to a node with a smaller id that this one is joining allows it to create the ring.
+    /// It need not be a contact, so this node yields for as long as that report counts.
+    pub(crate) fn on_info_request(&mut self, from: &Peer) {
+        if let Phase::Joining(joining) = &mut self.phase
+            && from.id < self.config.me.id
+        {
+            let max_delay = self.config.rpc_timeout * (1 << MAX_TIMEOUT_DOUBLINGS);
+            joining.yields_until = self.now + max_delay + 2 * self.config.lease();
         }
     }
 

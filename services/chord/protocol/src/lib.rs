@@ -474,7 +474,10 @@ impl Chord {
         out: &mut Outbox<Self>,
     ) {
         let response = match request {
-            PeerRequest::GetInfo => PeerResponse::Info(self.node_info()),
+            PeerRequest::GetInfo => {
+                self.on_info_request(from);
+                PeerResponse::Info(self.node_info())
+            }
             PeerRequest::Notify => {
                 self.rectify(from, out);
                 PeerResponse::Info(self.node_info())

@@ -67,8 +67,10 @@ async fn ring_of_six_matches_the_course_document() {
 #[tokio::test]
 async fn processes_accept_the_legacy_arguments() {
     let (registry, node) = (free_address(), free_address());
+    let directory = tempfile::tempdir().unwrap();
     let start = |binary: &str, arguments: [&str; 2]| {
         let mut command = Command::new(binary);
+        command.current_dir(directory.path());
         command.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on").args(arguments);
         Process::start(binary, command).unwrap()
     };

@@ -42,7 +42,7 @@ fn option_without_effect_is_an_error() {
     for line in [
         "up nothing --timeout 5",
         "test raft --bug read-locally --for 5s",
-        "test raft --bug read-locally --output x",
+        "test raft --bug read-locally --quick",
         "--file compose.yaml role",
         "gossip shell --node 1",
         "role text-server 127.0.0.1:1 --verbose",

@@ -52,7 +52,7 @@ fn counterexample_names_its_lines() {
         "1 ok read 1",
     ]);
     assert!(text.contains("client 1: read → 1\n") && text.contains("register at 2\n"), "{text}");
-    assert!(text.contains("The lines of these invocations: 4, 6\n"), "{text}");
+    assert!(text.contains("The lines of these invocations: 1, 4, 6\n"), "{text}");
 }
 
 #[test]

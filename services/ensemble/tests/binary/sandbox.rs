@@ -123,8 +123,9 @@ impl Sandbox {
     /// Runs a command that must succeed, and returns its output.
     pub(crate) fn succeed(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{arguments:?}: {}: {error}", output.status);
+        let printed =
+            [&output.stderr, &output.stdout].map(|it| String::from_utf8_lossy(it)).concat();
+        assert!(output.status.success(), "{arguments:?}: {}: {printed}", output.status);
         String::from_utf8(output.stdout).expect("text")
     }
 

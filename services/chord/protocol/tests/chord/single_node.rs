@@ -247,6 +247,21 @@ fn node_starts_a_ring_only_if_all_contacts_are_joining() {
 }
 
 #[test]
+fn node_leaves_the_start_of_a_ring_to_a_smaller_one_that_is_not_its_contact() {
+    let config = Config { create_after: Some(seconds(1)), ..Config::new(peer(16), BITS) };
+    let mut test = TestNode::start(config, &[24]);
+    let joining = PeerResponse::Info(NodeInfo { member: false, ..member_info(None, Vec::new()) });
+    test.stabilize_at(seconds(60));
+    test.receive_request(8, 1, PeerRequest::GetInfo);
+    // The smaller node falls silent, so this one starts the ring in the end.
+    for (at, is_member) in [(61, false), (90, false), (91, true)] {
+        test.respond(24, joining.clone());
+        test.stabilize_at(seconds(at));
+        assert_eq!(test.node.is_member(), is_member, "after {at} s");
+    }
+}
+
+#[test]
 fn joining_node_doubles_its_timeout_for_late_responses_but_not_for_duplicates() {
     let mut test = TestNode::start(Config::new(peer(16), BITS), &[8]);
     for (is_late, timeout) in [(false, 500), (true, 1_000)] {
