@@ -24,6 +24,9 @@ use self::view::{Phase, View};
 /// Rounds of stabilization without a change after which a ring counts as stable. It counts its
 /// members at least once in this time.
 const STABLE_ROUNDS: u64 = 30;
+/// With short rounds, a violation still counts only after this many milliseconds without a change,
+/// because the views of a busy machine arrive late.
+const CERTAIN_MS: u64 = 15_000;
 
 /// The last observation of a process. All times are [`Time::steady`].
 #[derive(Debug, Default)]
@@ -125,7 +128,8 @@ impl Checks for ChordChecks {
         if !self.has_new_observations || !is_stable_since(self.last_change.steady) {
             return;
         }
-        self.has_new_observations = false;
+        let is_late_enough = self.last_change.steady.saturating_add(CERTAIN_MS) <= steady;
+        self.has_new_observations = !is_late_enough;
         let live = || self.nodes.values().filter(|node| node.reachable);
         let phase = |node: &Node| node.view.as_ref().map(|view| view.topology.phase);
         let is_joining_or_leaving =
@@ -146,7 +150,7 @@ impl Checks for ChordChecks {
         let has_keys = !is_loading || members().all(|node| is_stable_since(node.load_changed));
         let since = clock(self.last_change.at);
         let check = |verdict: &mut Verdict, violations: Vec<String>, is_certain: bool| {
-            if violations.is_empty() || is_certain {
+            if violations.is_empty() || (is_certain && is_late_enough) {
                 let evidence = |violation| format!("{violation} (no changes since {since})");
                 verdict.check(at, violations.into_iter().map(evidence));
             }

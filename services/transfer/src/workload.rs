@@ -238,6 +238,7 @@ fn run(
             Err(_) if deadline <= Instant::now() => bail!("not complete after {DEADLINE:?}"),
             // The test has more clients than the server has sessions.
             Err(error) if error.to_string().ends_with("try later") => {
+                #[expect(clippy::disallowed_methods, reason = "retries until a deadline")]
                 std::thread::sleep(RETRY_INTERVAL);
             }
             result => return result,

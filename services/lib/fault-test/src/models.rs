@@ -141,10 +141,11 @@ impl RegisterValues {
 
 fn store_operation(operation: &Operation) -> Result<store::KeyedOperation, String> {
     let input = &operation.input;
-    let condition = match &input["if_version"] {
-        Value::Null => store::Condition::Always,
-        version if version == 0 => store::Condition::Absent,
-        _ => store::Condition::Version(number(input, "if_version")?),
+    let version = (!input["if_version"].is_null()).then(|| number(input, "if_version"));
+    let condition = match version.transpose()? {
+        None => store::Condition::Always,
+        Some(0) => store::Condition::Absent,
+        Some(version) => store::Condition::Version(version),
     };
     let request = match operation.name {
         "get" => store::Input::Get,
@@ -156,16 +157,12 @@ fn store_operation(operation: &Operation) -> Result<store::KeyedOperation, Strin
 }
 
 fn store_output(response: &Value) -> Result<store::Output, String> {
-    let item = |item: &Value| match item {
-        Value::Null => Ok::<_, String>(None),
-        Value::Bool(_)
-        | Value::Number(_)
-        | Value::String(_)
-        | Value::Array(_)
-        | Value::Object(_) => {
-            let (version, created) = (number(item, "version")?, number(item, "created")?);
-            Ok(Some(store::Item { value: text(item, "value")?, version, created }))
+    let item = |item: &Value| {
+        if item.is_null() {
+            return Ok::<_, String>(None);
         }
+        let (version, created) = (number(item, "version")?, number(item, "created")?);
+        Ok(Some(store::Item { value: text(item, "value")?, version, created }))
     };
     if let Some(found) = response.get("found") {
         return item(found).map(store::Output::Found);

@@ -101,7 +101,8 @@ pub fn check<M: Model>(history: &History<M>) -> Outcome<Vec<M::State>> {
     // If an unknown operation may take effect many times, the search need not remember which ones
     // it has used, and is fast. A history that fails even then is certainly not linearizable.
     let mut outcome = Outcome::Inconclusive;
-    for reuse in [Reuse::Allowed, Reuse::Forbidden] {
+    let has_unknown = history.iter().any(|operation| operation.response.is_none());
+    for reuse in has_unknown.then_some(Reuse::Allowed).into_iter().chain([Reuse::Forbidden]) {
         outcome = match Search::<M>::new(history, &forgotten, reuse).run() {
             Some(Ok(unknown_taken)) => Outcome::Linearizable { unknown_taken },
             Some(Err(DeadEnd { operation, states })) => {

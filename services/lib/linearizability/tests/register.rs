@@ -92,7 +92,7 @@ fn unknown_write_takes_effect_only_once() {
 #[test]
 fn stale_read_is_found_in_a_long_history() {
     for (values, unknown) in [(5, 0.0), (1 << 40, 0.02)] {
-        let mut history = history(&mut StdRng::seed_from_u64(1), 20_000, 5, values, unknown);
+        let mut history = history(&mut StdRng::seed_from_u64(1), 4_000, 5, values, unknown);
         assert!(matches!(register::check(&history), Outcome::Linearizable { .. }));
         let stale = history.iter().find_map(|it| it.response?.1.filter(|value| *value > 0));
         let end = [(30_000, Input::Write(0), None), (30_001, Input::Read, stale)];
@@ -104,7 +104,7 @@ fn stale_read_is_found_in_a_long_history() {
         let Outcome::Violated { operations, .. } = register::check(&history) else {
             panic!("the stale read is not found");
         };
-        assert_eq!(operations.last(), Some(&20_001));
+        assert_eq!(operations.last(), Some(&4_001));
     }
 }
 

@@ -115,6 +115,7 @@ mod tests {
             let mut arrived = Vec::new();
             while arrived.len() < 4 {
                 assert!(started.elapsed() < Duration::from_secs(60), "{flow:?}: {arrived:?}");
+                #[expect(clippy::disallowed_methods, reason = "polls until a deadline")]
                 std::thread::sleep(Duration::from_millis(1));
                 sender.receive().unwrap();
                 let count = receiver.receive().unwrap();
