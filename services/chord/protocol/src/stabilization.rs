@@ -106,12 +106,8 @@ impl Chord {
             return;
         }
         if !info.member {
-            // The successor restarted and joins again. A node that knows no other waits for it.
-            let others = self.successors.iter().chain(self.fingers.all()).chain(&self.predecessor);
-            return match others.filter(|peer| *peer != from).count() {
-                0 => self.ping(from, out),
-                _ => self.remove_peer(from, &info.successors, out),
-            };
+            // The successor has restarted, and can join only through a node that routes around it.
+            return self.remove_peer(from, &info.successors, out);
         }
         let me = self.config.me.id;
         let before = info.predecessor;
