@@ -18,6 +18,7 @@ use protocol::{Outbox, RequestId};
 
 use crate::failure_detector::CONTACTS_LIMIT;
 use crate::lookup::Goal;
+use crate::voting::Votes;
 use crate::{
     Assignment, Chord, Event, Group, Id, Interval, Neighbours, NodeInfo, Notification, Peer,
     PeerRequest, Phase, Purpose,
@@ -113,7 +114,11 @@ impl Chord {
     pub(crate) fn on_ring_seen(&mut self, from: &Peer, ring: u64) {
         let Phase::Joining(joining) = &mut self.phase else { return };
         joining.silent_since = Some(self.now);
-        self.ring = Some(ring);
+        // The terms and groups of one ring mean nothing in another. No group has this node yet, so
+        // no election relies on its promises.
+        if self.ring.replace(ring).is_some_and(|before| before != ring) {
+            self.votes = Votes::new(self.id_space);
+        }
         if !self.contacts.contains(from) && self.contacts.len() < CONTACTS_LIMIT {
             self.contacts.push(from.clone());
         }

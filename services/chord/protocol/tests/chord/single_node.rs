@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use chord_protocol::{
-    Action, Attempt, Body, Chord, Config, Content, Fingerprint, HOPS_LIMIT, Hop, Id, Interval,
-    Item, Key, MemberCount, Message, Mode, NodeInfo, Notification, OperationError, Outcome, Peer,
-    PeerRequest, PeerResponse, Proposal, Reason, Rejection, Request, Route, Step, Timer, Timestamp,
-    Version, Vote, WriteId,
+    Action, Attempt, Body, Chord, Config, Content, Fingerprint, Group, HOPS_LIMIT, Hop, Id,
+    Interval, Item, Key, MemberCount, Message, Mode, NodeInfo, Notification, OperationError,
+    Outcome, Peer, PeerRequest, PeerResponse, Proposal, Reason, Rejection, Request, Route, Step,
+    Timer, Timestamp, Version, Vote, WriteId,
 };
 use protocol::{Effect, Input, Outbox, Protocol as _, RequestId, Trace};
 use rand::SeedableRng as _;
@@ -30,6 +30,8 @@ struct TestNode {
     counts: Vec<MemberCount>,
     /// The timeout of the last request.
     timeout: Duration,
+    /// The ring of the other nodes.
+    ring: Option<u64>,
 }
 
 impl TestNode {
@@ -46,6 +48,7 @@ impl TestNode {
             routes: Vec::new(),
             counts: Vec::new(),
             timeout: ms(0),
+            ring: None,
         };
         test.handle(Input::Start);
         test
@@ -91,7 +94,7 @@ impl TestNode {
 
     fn receive(&mut self, from: u64, body: Body) {
         let (from, to) = (peer(from), self.node.me().clone());
-        self.handle(Input::Message(from.node(), Message { from, to, ring: None, body }));
+        self.handle(Input::Message(from.node(), Message { from, to, ring: self.ring, body }));
     }
 
     fn receive_request(&mut self, from: u64, request_id: u64, request: PeerRequest) {
@@ -286,6 +289,20 @@ fn joining_node_retries_a_contact_whose_address_led_to_another_node() {
     test.stabilize_at(seconds(1));
     assert!(!test.node.is_member(), "it must not start a ring");
     assert_eq!(test.drain_receivers(), [8]);
+}
+
+#[test]
+fn joining_node_does_not_bring_the_groups_of_one_ring_into_another() {
+    let mut test = TestNode::start(Config::new(peer(16), BITS), &[8]);
+    test.ring = Some(1);
+    test.vote(50, Step::Commit { group: Group::default(), lease: ms(0), replicated: 0 });
+    for (ring, assignments) in [(1, 1), (2, 0)] {
+        test.ring = Some(ring);
+        let (interval, proposal) = (Interval::new(Id(1), Id(8)), Proposal::default());
+        test.receive_request(8, 1, PeerRequest::Vote { interval, proposal, step: Step::Prepare });
+        let Some(PeerResponse::Voted(vote)) = test.responses.pop() else { panic!("no vote") };
+        assert_eq!(vote.assignments.len(), assignments, "in ring {ring}");
+    }
 }
 
 #[test]
