@@ -37,6 +37,8 @@ pub(crate) struct Lookup {
     expected: Option<RequestId>,
     excluded: Vec<Id>,
     started_at: Duration,
+    /// When the local caller stops waiting.
+    deadline: Duration,
     attempts: u32,
     /// How often a save or remove was sent and may have taken effect.
     writes_sent: u32,
@@ -80,6 +82,9 @@ impl Chord {
         }
         let target = operation.id;
         let request_id = self.begin(target, Goal::Execute(caller, operation), None, mode);
+        if let Some(lookup) = self.lookups.get_mut(&request_id) {
+            lookup.deadline = self.now.saturating_add(timeout);
+        }
         self.callers.insert(caller, request_id);
         out.arm(Timer::Deadline(caller), timeout);
         self.start_attempt(request_id, out);
@@ -107,6 +112,7 @@ impl Chord {
             expected: None,
             excluded: Vec::new(),
             started_at: self.now,
+            deadline: Duration::MAX,
             attempts: 0,
             writes_sent: 0,
             since: None,
@@ -263,6 +269,11 @@ impl Chord {
             | Goal::Finger(_)
             | Goal::Inquire(_) => return self.finish(request_id, Outcome::Located(time), out),
         };
+        // After a pause, messages arrive before the timer of the deadline fires. A retry this late
+        // could restore a key whose tombstone has expired.
+        if lookup.deadline <= self.now {
+            return;
+        }
         let owner = lookup.path.last().map_or(&self.config.me, |hop| &hop.peer).clone();
         let write = WriteId { origin: self.config.me.id, request_id };
         let attempt = Attempt { write, since: *lookup.since.get_or_insert(time) };

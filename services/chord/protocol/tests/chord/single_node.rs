@@ -549,6 +549,15 @@ fn write_without_response_has_an_unknown_outcome() {
 }
 
 #[test]
+fn paused_node_sends_no_write_after_its_deadline() {
+    let mut test = with_request(20, save(), Mode::Iterative);
+    test.now += seconds(3_600);
+    test.respond(24, PeerResponse::Executed(Outcome::Located(TIME)));
+    assert_eq!(test.drain_receivers(), []);
+    assert_eq!(error_at_timeout(test), OperationError::NotReady);
+}
+
+#[test]
 fn redirect_is_followed_only_towards_the_id() {
     for (named, followed) in [(22, true), (30, false), (24, false)] {
         let mut test = with_request(20, Action::Find, Mode::Iterative);
