@@ -82,6 +82,11 @@ impl Promises {
         self.assignments.parts(self.interval).iter().any(|(_, it)| it.groups.is_empty())
     }
 
+    /// Whether the election has waited for a whole maintenance round.
+    fn is_slow(&self) -> bool {
+        1 < self.rounds
+    }
+
     /// Returns the new group if the candidate may take over the interval.
     pub(crate) fn elect(
         &self,
@@ -101,7 +106,9 @@ impl Promises {
                 && self.may_shrink(old, &group, forgotten)
                 && self.has_lease_ended(old, now)
         };
-        ((self.accepts_loss || !self.has_gap()) && self.old_groups().all(agrees)).then_some(group)
+        // An election that has just begun may still find the group.
+        let may_skip_gap = self.accepts_loss && self.is_slow();
+        ((may_skip_gap || !self.has_gap()) && self.old_groups().all(agrees)).then_some(group)
     }
 
     /// A small group cannot lose r − 1 voters and keep r. So fewer promises are enough if all other
@@ -145,11 +152,11 @@ impl Promises {
         let unknown: Vec<_> = unknown.cloned().collect();
         let mut peers: BTreeSet<_> = unknown.iter().map(|it| &it.peer).chain(replicas).collect();
         // The state of a voter is requested again, because it may begin to leave.
-        if 1 < self.rounds {
+        if self.is_slow() {
             peers.extend(self.promised.keys());
         }
         // After many joins, the nodes that know the group are further along the ring.
-        if (self.has_gap() || 1 < self.rounds) && self.promised.len() < SEARCH_LIMIT {
+        if (self.has_gap() || self.is_slow()) && self.promised.len() < SEARCH_LIMIT {
             peers.extend(self.promised.values().filter_map(|(_, info)| info.successors.first()));
         }
         let mut requests = Vec::new();
@@ -157,7 +164,7 @@ impl Promises {
             let earlier = unknown.iter().filter(|voter| voter.peer.address == peer.address);
             let request = (peer.clone(), earlier.cloned().collect::<Vec<_>>());
             let is_done = self.promised.get(peer).is_some_and(|(_, info)| info.member);
-            let is_due = !is_done || !request.1.is_empty() || 1 < self.rounds;
+            let is_due = !is_done || !request.1.is_empty() || self.is_slow();
             let is_repeated = request.1.is_empty() && self.requested.iter().any(|it| it.0 == *peer);
             if is_due && !is_repeated && self.requested.insert(request.clone()) {
                 requests.push(request);

@@ -316,6 +316,23 @@ fn promise_ends_the_writes_of_earlier_terms() {
 }
 
 #[test]
+fn candidate_searches_for_the_old_group_before_it_gives_up_the_keys() {
+    let mut test = TestNode::start(Config::new(peer(16), BITS), &[24]);
+    test.respond(24, PeerResponse::NextHop(Some((peer(24), Reason::Responsible))));
+    test.respond(24, node_info(None));
+    test.receive_request(8, 1, PeerRequest::Notify);
+    test.agree();
+    test.handle(Input::Request(Request::Forget(Vec::new())));
+    for round in 1..=2 {
+        test.agree();
+        assert_eq!(test.node.ready(), None, "before round {round}");
+        test.stabilize_at(ms(500 * round));
+    }
+    test.agree();
+    assert_eq!(test.node.ready(), Some(Interval::new(Id(8), Id(16))));
+}
+
+#[test]
 fn repeated_discard_keeps_the_items_of_the_election() {
     let mut test = TestNode::member(16, 8, 24);
     let discard = || Step::Discard(vec![Interval::new(Id(1), Id(8))]);
