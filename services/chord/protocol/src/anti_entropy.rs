@@ -195,7 +195,12 @@ impl Chord {
     }
 
     /// A request has timed out. The next maintenance round starts the comparison again.
-    pub(crate) fn abandon(&mut self, peer: &Peer, proposal: Proposal, out: &mut Outbox<Self>) {
+    pub(crate) fn abandon_comparison(
+        &mut self,
+        peer: &Peer,
+        proposal: Proposal,
+        out: &mut Outbox<Self>,
+    ) {
         self.repairs.retain(|id, repair| *id != peer.id || repair.proposal != proposal);
         self.on_voter_timeout(peer, proposal, out);
     }

@@ -34,6 +34,7 @@ pub(crate) const ELECTIONS_LIMIT: u32 = 6;
 /// The part of its lease that a node uses, because the clocks of the voters may be faster.
 const LEASE_SHARE: f64 = 0.9;
 
+/// The step at which a candidate is. Fetch and copy use anti-entropy; the others send a [`Step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     Prepare,
@@ -59,14 +60,15 @@ pub(crate) struct Term {
     waiting: BTreeSet<Peer>,
     /// For each replica, when the last commit that it has confirmed was sent.
     confirmed: BTreeMap<Id, Duration>,
+    /// Zero until a quorum has confirmed the first commit.
     lease_end: Duration,
     /// For each replica, the counter below which it has all writes of the term.
     pub(crate) replicated: BTreeMap<Id, u64>,
 }
 
-/// Identifies a request of an election.
+/// A request of an election that waits for its vote.
 #[derive(Clone, Debug)]
-pub(crate) struct Poll {
+pub(crate) struct PendingVote {
     proposal: Proposal,
     stage: Stage,
     /// Voters that ran at the address of the receiver before the request was sent.
@@ -139,13 +141,13 @@ impl Chord {
             }
             Stage::Commit => {
                 for peer in term.replicas.clone() {
-                    self.poll(&peer, out);
+                    self.send_stage(&peer, out);
                 }
-                self.poll(&self.config.me.clone(), out);
+                self.send_stage(&self.config.me.clone(), out);
             }
             Stage::Discard | Stage::Fetch | Stage::Copy | Stage::Accept => {
                 for peer in term.waiting.clone() {
-                    self.poll(&peer, out);
+                    self.send_stage(&peer, out);
                 }
             }
         }
@@ -158,35 +160,35 @@ impl Chord {
         if let Some(group) = term.promises.elect(&term.replicas, copies, &self.forgotten, self.now)
         {
             term.group = group;
-            return self.enter(Stage::Discard, out);
+            return self.enter_stage(Stage::Discard, out);
         }
         for (peer, earlier) in term.promises.next_requests(&term.replicas) {
             let request = PeerRequest::Vote { interval, proposal, step: Step::Prepare };
-            let poll = Poll { proposal, stage: Stage::Prepare, earlier };
-            self.send_request(&peer, request, Purpose::Vote(poll), out);
+            let pending = PendingVote { proposal, stage: Stage::Prepare, earlier };
+            self.send_request(&peer, request, Purpose::Vote(pending), out);
         }
     }
 
-    fn enter(&mut self, stage: Stage, out: &mut Outbox<Self>) {
+    fn enter_stage(&mut self, stage: Stage, out: &mut Outbox<Self>) {
         let Some(term) = &mut self.term else { return };
         let (promises, replicas) = (&term.promises, term.replicas.iter().cloned());
         let mut peers: BTreeSet<Peer> = match stage {
             Stage::Discard => {
                 let all = promises.sources().into_iter().chain(replicas);
-                all.filter(|peer| !promises.outdated(peer).is_empty()).collect()
+                all.filter(|peer| !promises.outdated_parts(peer).is_empty()).collect()
             }
             Stage::Fetch => promises.sources(),
             Stage::Prepare | Stage::Copy => replicas.collect(),
             Stage::Accept => promises.sources().into_iter().chain(replicas).collect(),
             // The old voters may then delete the items.
-            Stage::Commit => promises.everyone().into_iter().chain(replicas).collect(),
+            Stage::Commit => promises.all_nodes().into_iter().chain(replicas).collect(),
         };
         peers.remove(&self.config.me);
         term.stage = stage;
         term.waiting.clone_from(&peers);
-        self.poll(&self.config.me.clone(), out);
+        self.send_stage(&self.config.me.clone(), out);
         for peer in &peers {
-            self.poll(peer, out);
+            self.send_stage(peer, out);
         }
         self.leave_stage_if_done(out);
     }
@@ -194,24 +196,26 @@ impl Chord {
     fn leave_stage_if_done(&mut self, out: &mut Outbox<Self>) {
         let Some(term) = self.term.as_ref().filter(|term| term.waiting.is_empty()) else { return };
         match term.stage {
-            Stage::Discard => self.enter(Stage::Fetch, out),
-            Stage::Fetch => self.enter(Stage::Copy, out),
-            Stage::Copy => self.enter(Stage::Accept, out),
-            Stage::Accept => self.enter(Stage::Commit, out),
+            Stage::Discard => self.enter_stage(Stage::Fetch, out),
+            Stage::Fetch => self.enter_stage(Stage::Copy, out),
+            Stage::Copy => self.enter_stage(Stage::Accept, out),
+            Stage::Accept => self.enter_stage(Stage::Commit, out),
             Stage::Prepare | Stage::Commit => (),
         }
     }
 
     /// Sends the request of the current stage to one node.
-    fn poll(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
+    fn send_stage(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
         let Some(term) = &self.term else { return };
         let (interval, proposal, stage) = (term.interval, term.proposal, term.stage);
         let step = match stage {
             Stage::Prepare => Step::Prepare,
-            Stage::Discard => Step::Discard(term.promises.outdated(peer)),
+            Stage::Discard => Step::Discard(term.promises.outdated_parts(peer)),
             Stage::Fetch | Stage::Copy if *peer == self.config.me => return,
             Stage::Fetch | Stage::Copy => return self.compare(peer, out),
-            Stage::Accept => Step::Accept(term.promises.joint(proposal.term, &term.group)),
+            Stage::Accept => {
+                Step::Accept(term.promises.joint_assignments(proposal.term, &term.group))
+            }
             Stage::Commit => {
                 let counter = |it: &Peer| term.replicated.get(&it.id).copied().unwrap_or_default();
                 let replicated = term.replicas.iter().map(counter).min().unwrap_or(self.counter);
@@ -219,7 +223,7 @@ impl Chord {
             }
         };
         if *peer != self.config.me {
-            let purpose = Purpose::Vote(Poll { proposal, stage, earlier: Vec::new() });
+            let purpose = Purpose::Vote(PendingVote { proposal, stage, earlier: Vec::new() });
             return self.send_request(
                 peer,
                 PeerRequest::Vote { interval, proposal, step },
@@ -236,7 +240,7 @@ impl Chord {
     pub(crate) fn on_vote(
         &mut self,
         from: &Peer,
-        poll: &Poll,
+        pending: &PendingVote,
         sent_at: Duration,
         vote: Vote,
         out: &mut Outbox<Self>,
@@ -244,15 +248,17 @@ impl Chord {
         self.votes.highest_term = self.votes.highest_term.max(vote.highest_term);
         self.note_space(from, &vote.info);
         let is_current =
-            |term: &&mut Term| term.proposal == poll.proposal && term.stage == poll.stage;
+            |term: &&mut Term| term.proposal == pending.proposal && term.stage == pending.stage;
         let Some(term) = self.term.as_mut().filter(is_current) else { return };
         let is_same_voter = term.promises.incarnation(from) == Some(vote.incarnation);
         match term.stage {
+            // Former voters get the commit only so that they delete their items.
             Stage::Commit if !term.replicas.contains(from) => (),
             Stage::Prepare if vote.is_granted => {
-                term.promises.add(from, vote, &poll.earlier, self.now);
+                term.promises.add(from, vote, &pending.earlier, self.now);
                 self.prepare(out);
             }
+            // The voter has promised a later term, or has restarted and lost its items.
             _ if !vote.is_granted || !is_same_voter => self.end_term(out),
             Stage::Commit => {
                 let confirmed = term.confirmed.entry(from.id).or_default();
@@ -292,8 +298,8 @@ impl Chord {
         }
     }
 
-    /// The lease begins when the commit was sent that a quorum has confirmed. The next candidate
-    /// meets one of these voters, and waits for the end of the lease.
+    /// Counts the lease from the sending of the last commit that a quorum has confirmed. Every
+    /// later quorum includes one of these voters, so the next candidate waits for the lease to end.
     fn extend_lease(&mut self, out: &mut Outbox<Self>) {
         let Some(term) = &mut self.term else { return };
         let mut times: Vec<_> = term.confirmed.values().copied().chain([self.now]).collect();
@@ -313,7 +319,7 @@ impl Chord {
     }
 
     /// The voters without which the election cannot continue.
-    pub(crate) fn awaited(&self) -> Vec<Voter> {
+    pub(crate) fn awaited_voters(&self) -> Vec<Voter> {
         let term = self.term.as_ref().filter(|term| term.stage == Stage::Prepare);
         term.map(|term| term.promises.missing().cloned().collect()).unwrap_or_default()
     }
@@ -328,7 +334,7 @@ impl Chord {
     }
 }
 
-impl Poll {
+impl PendingVote {
     pub(crate) fn proposal(&self) -> Proposal {
         self.proposal
     }

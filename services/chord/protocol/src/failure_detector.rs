@@ -97,7 +97,7 @@ impl Chord {
         }
         // The node may be the new successor if it is a member.
         if self.is_member() && self.is_before_successor(from.id) && !self.has_pending(from.id) {
-            self.send_request(from, PeerRequest::GetInfo, Purpose::Candidate, out);
+            self.send_request(from, PeerRequest::GetInfo, Purpose::NewSuccessor, out);
         }
     }
 

@@ -225,7 +225,7 @@ impl Chord {
         peers.extend(predecessor.iter().chain(successors.first()).cloned());
         let request = PeerRequest::Leave { predecessor, successors };
         for peer in peers {
-            self.send_request(&peer, request.clone(), Purpose::Candidate, out);
+            self.send_request(&peer, request.clone(), Purpose::NewSuccessor, out);
         }
     }
 

@@ -34,7 +34,7 @@
 //! - The operations on one key are linearizable, also during partitions and pauses of any length.
 //!   A node that cannot be sure responds with an error.
 //! - An acknowledged save or remove is on r nodes. It is on fewer only if the ring has never had r
-//!   nodes, or has become smaller because nodes left.
+//!   nodes, or has become smaller because nodes left or were given up with [`Request::Forget`].
 //! - The ring repairs itself while fewer than r nodes fail at once: there is one ordered ring, and
 //!   every member is on it or leads to it (Zave's invariant).
 //! - The parts of a partitioned ring merge again, because each part remembers nodes of the other.
@@ -46,8 +46,9 @@
 //! it waits until they respond, restart, or are given up with [`Request::Forget`]. It is not served
 //! while an election copies its keys. Leases assume that the rates of clocks differ by less than
 //! 10 %, and an address has one process at a time. The size limit stops saves, but not the copies
-//! of an election. Nodes trust each other: a byzantine node can corrupt the ring, so the service
-//! must check identities.
+//! of an election. A message that is delayed for longer than [`Config::tombstone_ttl`] can restore
+//! a removed key. A list is not linearizable: it also shows writes that are in progress. Nodes
+//! trust each other: a byzantine node can corrupt the ring, so the service must check identities.
 
 mod anti_entropy;
 mod election;
@@ -78,7 +79,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use self::anti_entropy::Repair;
-use self::election::{ELECTIONS_LIMIT, Poll, Term};
+use self::election::{ELECTIONS_LIMIT, PendingVote, Term};
 use self::failure_detector::FailureDetector;
 use self::finger_table::FingerTable;
 pub use self::group::{Assignment, Group, Proposal, Voter};
@@ -209,7 +210,7 @@ enum Purpose {
     /// Notifies the successor of this node, and requests the successor's predecessor.
     Notify,
     /// The peer becomes the first successor if it is a member.
-    Candidate,
+    NewSuccessor,
     /// Checks whether the node is alive.
     Ping,
     /// Retries a suspected node, which may be in another part of a partitioned ring.
@@ -219,7 +220,7 @@ enum Purpose {
     /// Checks whether a contact of this joining node is joining too.
     Contact,
     /// Belongs to an election of this node.
-    Vote(Poll),
+    Vote(PendingVote),
     /// Requests the group of an interval.
     Inquire,
     /// Belongs to the lookup with this request id.
@@ -541,8 +542,8 @@ impl Chord {
             (Purpose::Replicate(item_key, version), PeerResponse::Replicated) => {
                 self.on_replicated(from, item_key, version, out);
             }
-            (Purpose::Vote(poll), PeerResponse::Voted(vote)) => {
-                self.on_vote(from, &poll, since, vote, out);
+            (Purpose::Vote(pending), PeerResponse::Voted(vote)) => {
+                self.on_vote(from, &pending, since, vote, out);
             }
             (Purpose::Inquire, PeerResponse::Assignments(assignments)) => {
                 assignments.iter().for_each(|(part, assignment)| self.learn(*part, assignment));
@@ -596,7 +597,7 @@ impl Chord {
         self.note_space(from, &info);
         match purpose {
             Purpose::Notify => self.on_notify_response(from, info, out),
-            Purpose::Candidate => self.on_candidate(from, info, out),
+            Purpose::NewSuccessor => self.on_new_successor(from, info, out),
             Purpose::Probe => self.on_probe_response(from, &info, out),
             Purpose::Join => self.on_successor_info(from, info, out),
             Purpose::Contact => self.on_contact_info(from, &info),
@@ -625,13 +626,13 @@ impl Chord {
         self.on_join_timeout(request_id);
         match purpose {
             Purpose::Lookup(lookup) => self.on_lookup_timeout(lookup, &peer, out),
-            Purpose::Repair(proposal) => self.abandon(&peer, proposal, out),
-            Purpose::Vote(poll) => self.on_voter_timeout(&peer, poll.proposal(), out),
+            Purpose::Repair(proposal) => self.abandon_comparison(&peer, proposal, out),
+            Purpose::Vote(pending) => self.on_voter_timeout(&peer, pending.proposal(), out),
             Purpose::Join => self.try_next_contact(),
             Purpose::Notify
             | Purpose::Contact
             | Purpose::Inquire
-            | Purpose::Candidate
+            | Purpose::NewSuccessor
             | Purpose::Ping
             | Purpose::Probe
             | Purpose::Replicate(..) => (),
@@ -702,7 +703,8 @@ impl Protocol for Chord {
     fn view(&self) -> View {
         let own = self.own_interval();
         let keys = own.map_or(0, |own| self.store.values(own));
-        let awaited = self.awaited().into_iter().map(|voter| voter.peer).collect::<BTreeSet<_>>();
+        let awaited =
+            self.awaited_voters().into_iter().map(|voter| voter.peer).collect::<BTreeSet<_>>();
         View {
             node: self.config.me.clone(),
             incarnation: self.voter.incarnation,

@@ -111,8 +111,11 @@ impl Promises {
         ((may_skip_gap || !self.has_gap()) && self.old_groups().all(agrees)).then_some(group)
     }
 
-    /// A small group cannot lose r − 1 voters and keep r. So fewer promises are enough if all other
-    /// voters are dead: every earlier quorum has a survivor, which is then among these promises.
+    /// Whether the voters that have promised have every acknowledged write of a group.
+    ///
+    /// A quorum has them, because it overlaps the quorum of each write. Fewer voters are enough if
+    /// all others are known to be dead, and are fewer than r: one copy of each write has survived.
+    /// Without this rule, a ring of three nodes would never recover from a crash.
     fn has_quorum(&self, old: &Group, forgotten: &BTreeSet<Voter>) -> bool {
         let (promised, others): (Vec<_>, Vec<_>) =
             old.voters.iter().partition(|voter| self.has_promised(voter));
@@ -135,7 +138,7 @@ impl Promises {
         old.voters.iter().filter(stays).count().min(new.copies) <= new.voters.len()
     }
 
-    /// The responsible node of a group gives up its lease when it promises.
+    /// A lease also ends early if its holder, the first voter of the group, promises or is dead.
     fn has_lease_ended(&self, old: &Group, now: Duration) -> bool {
         self.lease_end <= now
             || old.voters.first().is_some_and(|it| self.has_promised(it) || self.is_dead(it))
@@ -185,20 +188,20 @@ impl Promises {
     }
 
     /// The voters of the old groups, and all other nodes that have promised.
-    pub(crate) fn everyone(&self) -> BTreeSet<Peer> {
+    pub(crate) fn all_nodes(&self) -> BTreeSet<Peer> {
         self.old_voters.iter().map(|it| &it.peer).chain(self.promised.keys()).cloned().collect()
     }
 
     /// The parts of the interval in whose groups a node is not. It may have missed removals there
     /// whose tombstones have expired.
-    pub(crate) fn outdated(&self, peer: &Peer) -> Vec<Interval> {
+    pub(crate) fn outdated_parts(&self, peer: &Peer) -> Vec<Interval> {
         let is_peer = |voter: &Voter| voter.peer == *peer && self.has_promised(voter);
         let parts = self.assignments.parts(self.interval).into_iter();
         parts.filter(|(_, it)| !it.voters().any(is_peer)).map(|(part, _)| part).collect()
     }
 
     /// The old groups of each part of the interval, followed by the new one.
-    pub(crate) fn joint(&self, term: u64, new: &Group) -> Vec<(Interval, Assignment)> {
+    pub(crate) fn joint_assignments(&self, term: u64, new: &Group) -> Vec<(Interval, Assignment)> {
         let joint = |(part, old): (Interval, &Assignment)| {
             let old = old.groups.iter().filter(|group| *group != new);
             let groups = old.chain([new]).cloned().collect();

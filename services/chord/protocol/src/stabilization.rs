@@ -53,7 +53,7 @@ impl Chord {
         let Some(successor) = self.successors.first().cloned() else {
             // Alone, unless a predecessor has appeared.
             if let Some(peer) = self.predecessor.clone() {
-                self.send_request(&peer, PeerRequest::GetInfo, Purpose::Candidate, out);
+                self.send_request(&peer, PeerRequest::GetInfo, Purpose::NewSuccessor, out);
             }
             return;
         };
@@ -119,12 +119,12 @@ impl Chord {
         if let Some(peer) = before
             && self.id_space.is_between(peer.id, me, from.id)
         {
-            self.send_request(&peer, PeerRequest::GetInfo, Purpose::Candidate, out);
+            self.send_request(&peer, PeerRequest::GetInfo, Purpose::NewSuccessor, out);
         }
     }
 
     /// A node that may belong between this one and its successor has responded.
-    pub(crate) fn on_candidate(&mut self, from: &Peer, info: NodeInfo, out: &mut Outbox<Self>) {
+    pub(crate) fn on_new_successor(&mut self, from: &Peer, info: NodeInfo, out: &mut Outbox<Self>) {
         // A leaving node needs a successor too, for its lookups.
         let on_ring = matches!(self.phase, Phase::Member | Phase::Leaving { .. });
         if info.member && on_ring && self.is_before_successor(from.id) {
@@ -135,7 +135,7 @@ impl Chord {
 
     pub(crate) fn on_separate_ring(&mut self, found: &Peer, out: &mut Outbox<Self>) {
         if self.is_before_successor(found.id) {
-            self.send_request(found, PeerRequest::GetInfo, Purpose::Candidate, out);
+            self.send_request(found, PeerRequest::GetInfo, Purpose::NewSuccessor, out);
         }
     }
 

@@ -15,6 +15,8 @@ use crate::{Assignment, Chord, Id, IdSpace, Interval, Proposal, Step, Timestamp,
 
 /// The maximum number of intervals whose owners a node looks up at the same time.
 const INQUIRIES_LIMIT: usize = 4;
+/// Stands for the candidate of a promise that no election can use. Earlier terms stay rejected.
+const NO_CANDIDATE: u64 = 0;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Promise {
@@ -57,6 +59,7 @@ impl Votes {
         })
     }
 
+    /// The assignments of an interval, without the parts for which this node knows none.
     pub(crate) fn known(&self, interval: Interval) -> Vec<(Interval, Assignment)> {
         let parts = self.assignments.parts(interval).into_iter();
         parts.filter(|(_, it)| it.term != 0).map(|(part, it)| (part, it.clone())).collect()
@@ -125,7 +128,7 @@ impl Chord {
         self.votes.assignments.update(interval, |known| known.merge(assignment));
         self.votes.promises.update(interval, |promise| {
             if promise.proposal.term < term {
-                promise.proposal = Proposal { term, candidate: 0 };
+                promise.proposal = Proposal { term, candidate: NO_CANDIDATE };
             }
         });
         if assignment.includes(&self.voter) {
@@ -135,13 +138,15 @@ impl Chord {
             if known.term == term && self.store.has_items(part) {
                 self.store.clear(part);
                 // A later election may have copied these items here, so it must begin again.
-                self.votes.promises.update(part, |promise| promise.proposal.candidate = 0);
+                self.votes
+                    .promises
+                    .update(part, |promise| promise.proposal.candidate = NO_CANDIDATE);
             }
         }
     }
 
-    /// Asks the owners of intervals for which this node confirms no leases any more, because it may
-    /// have missed the election that removed it from the group.
+    /// Requests the present group of each interval whose lease this node no longer confirms. It may
+    /// have missed the election that removed it from the group, and can then delete the items.
     pub(crate) fn release_intervals(&mut self, out: &mut Outbox<Self>) {
         let Some(successor) = self.successors.first().cloned() else { return };
         let mut doubtful = Vec::new();
