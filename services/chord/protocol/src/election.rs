@@ -178,10 +178,8 @@ impl Chord {
                 all.filter(|peer| !promises.outdated_parts(peer).is_empty()).collect()
             }
             Stage::Fetch => promises.sources(),
-            Stage::Prepare | Stage::Copy => replicas.collect(),
+            Stage::Prepare | Stage::Copy | Stage::Commit => replicas.collect(),
             Stage::Accept => promises.sources().into_iter().chain(replicas).collect(),
-            // The old voters may then delete the items.
-            Stage::Commit => promises.all_nodes().into_iter().chain(replicas).collect(),
         };
         peers.remove(&self.config.me);
         term.stage = stage;
@@ -309,13 +307,24 @@ impl Chord {
         if end <= self.now {
             return;
         }
-        if term.lease_end.is_zero() {
+        if std::mem::replace(&mut term.lease_end, end).is_zero() {
             self.forgotten.clear();
             let group = term.group.voters.iter().map(|voter| voter.peer.clone()).collect();
             let (interval, term) = (term.interval, term.proposal.term);
             Self::emit(Event::Elected { interval, term, group }, out);
+            self.release_former_voters(out);
         }
-        term.lease_end = end;
+    }
+
+    /// Sends the commit to the voters outside the new group, which may then delete their items and
+    /// leave. Until a quorum of the new group has the commit, another election may still need them.
+    fn release_former_voters(&mut self, out: &mut Outbox<Self>) {
+        let Some(term) = &self.term else { return };
+        let mut peers = term.promises.all_nodes();
+        peers.retain(|peer| *peer != self.config.me && !term.replicas.contains(peer));
+        for peer in &peers {
+            self.send_stage(peer, out);
+        }
     }
 
     /// The voters without which the election cannot continue.
