@@ -110,9 +110,11 @@ impl Clients {
             Some((now, outcome));
     }
 
-    pub(crate) fn assert_last_succeeded(&self) {
-        let last = self.calls.last();
-        assert!(last.is_some_and(|call| matches!(call.end, Some((_, Ok(_))))), "{last:?}");
+    pub(crate) fn check_last_succeeded(&self) -> Result<(), String> {
+        match self.calls.last() {
+            Some(Call { end: Some((_, Ok(_))), .. }) => Ok(()),
+            last => Err(format!("{last:?}")),
+        }
     }
 
     pub(crate) fn assert_linearizable(&self) {

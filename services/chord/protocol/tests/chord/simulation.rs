@@ -381,6 +381,25 @@ impl Simulation {
         self.up.clone_from(&self.ever_started);
         self.leaving.retain(|node| self.simulator.is_up(*node));
         let until = self.simulator.now() + RECOVERY_LIMIT;
+        let last_arrival = self.simulator.now() + self.parameters.profile.max_latency;
+        self.wait_for_recovery(until);
+        let totals = self.simulator.nodes().map(|(_, node)| node.view().totals);
+        let repaired = totals.map(|totals| totals.repaired).sum();
+        self.counts.count_many("repaired", repaired);
+        // A delayed message is a fault that has not ended: it may disturb the ring once more.
+        let may_be_disturbed =
+            0.0 < self.parameters.profile.spike_probability && self.simulator.now() < last_arrival;
+        let mut result = self.find_every_key();
+        if result.is_err() && may_be_disturbed {
+            self.run_until(last_arrival.max(self.simulator.now()), false);
+            self.wait_for_recovery(until);
+            result = self.find_every_key();
+        }
+        result.unwrap_or_else(|problem| panic!("after the recovery: {problem}"));
+        self.clients.assert_linearizable();
+    }
+
+    fn wait_for_recovery(&mut self, until: Duration) {
         while let Err(problem) = self.has_recovered() {
             assert!(
                 self.simulator.now() < until,
@@ -388,18 +407,18 @@ impl Simulation {
             );
             self.run_until(self.simulator.now() + PERIOD, false);
         }
-        let totals = self.simulator.nodes().map(|(_, node)| node.view().totals);
-        let repaired = totals.map(|totals| totals.repaired).sum();
-        self.counts.count_many("repaired", repaired);
+    }
+
+    fn find_every_key(&mut self) -> Result<(), String> {
         let nodes = self.up.iter().copied().collect::<Vec<_>>();
         for (key, node) in self.clients.keys().into_iter().zip(nodes.into_iter().cycle()) {
             self.request(self.simulator.now(), node, key, Action::Find);
             while !self.clients.pending.is_empty() {
                 self.run_until(self.simulator.now() + ms(10), false);
             }
-            self.clients.assert_last_succeeded();
+            self.clients.check_last_succeeded()?;
         }
-        self.clients.assert_linearizable();
+        Ok(())
     }
 
     fn has_recovered(&self) -> Result<(), String> {
