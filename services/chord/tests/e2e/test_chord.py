@@ -53,7 +53,7 @@ def test_nodes_register_in_order_with_the_ids_of_the_course_document():
 
 @pytest.mark.parametrize("service", ALL)
 def test_container_is_unprivileged(service):
-    assert_unprivileged(service, [])
+    assert_unprivileged(service, [("volume", "/data")] if service == REGISTRY else [])
 
 
 @pytest.mark.parametrize("service", ALL)
