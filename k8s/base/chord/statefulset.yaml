@@ -10,7 +10,6 @@ metadata:
 spec:
   replicas: 3
   serviceName: chord-nodes
-  # The first node starts the ring, and the others join it. Nodes leave one at a time.
   # A new ring starts only when all pods of CHORD_JOIN run.
   podManagementPolicy: Parallel
   template:
@@ -34,7 +33,7 @@ spec:
             # The address of this node, which also determines its id.
             - name: CHORD_ADDRESS
               value: $(POD_NAME).chord-nodes:50081
-            # A node joins through one of these. If none responds, a listed node starts a ring.
+            # A node joins through one of these. If all of them are joining, one starts a ring.
             - name: CHORD_JOIN
               value: >-
                 chord-0.chord-nodes:50081,

@@ -64,6 +64,8 @@ def test_console_in_a_pod_finds_every_pod_behind_one_service(deploy):
     ring, count = deploy(pathlib.Path("k8s/overlays/chord")), 3
     for ordinal in range(count):
         ring.start(ordinal, 10 + ordinal)
+    # The ring starts when all of its contacts run.
+    for ordinal in range(count):
         ring.wait_until_ready(ordinal)
     pods = deploy(pathlib.Path("k8s/overlays/console"))
     pods.start(0, 30)
