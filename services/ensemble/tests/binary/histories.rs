@@ -52,7 +52,7 @@ fn counterexample_names_its_lines() {
         "1 ok read 1",
     ]);
     assert!(text.contains("client 1: read → 1\n") && text.contains("register at 2\n"), "{text}");
-    assert!(text.contains("The lines of these invocations: 1, 4, 6\n"), "{text}");
+    assert!(text.contains("The lines of these invocations: 4, 6\n"), "{text}");
 }
 
 #[test]
@@ -70,6 +70,8 @@ fn malformed_history_is_rejected_with_its_line() {
         ("0 ok read 1", "line 2: process 0 has not completed its write of line 1"),
         ("0 done write 1", "line 2: unknown variant `done`"),
         ("1 invoke cas 1", "line 2: the value of a cas must be"),
+        ("0 ok write 2", "line 1: this write of 1 ends with the value 2"),
+        ("1 invoke write 18446744073709551617", "line 2: a number is too large"),
         ("1 invoke append 1", "the model register lacks: append"),
     ] {
         let (code, text) = check(&["0 invoke write 1", second]);

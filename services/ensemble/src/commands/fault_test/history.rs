@@ -7,7 +7,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{Args, ValueEnum as _};
-use fault_test::{HistoryFile, SequentialModel, TestRun, read_history};
+use fault_test::{HistoryFile, Operation, SequentialModel, TestRun, read_history};
+use serde_json::Value;
 
 use super::output::Output;
 use super::show;
@@ -63,6 +64,9 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     if !other_names.is_empty() {
         eprintln!("ensemble: these operations are not checked: {other_names}");
     }
+    for (operation, line) in history.operations.iter().zip(&lines) {
+        check_values(operation).with_context(|| format!("{name}: line {line}"))?;
+    }
     let result = model.check(&history, "history/linearizable", "The history is linearizable");
     let mut result =
         result.map_err(|(index, reason)| anyhow!("{name}: line {}: {reason}", lines[index]))?;
@@ -81,4 +85,29 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let summary = show::summary(&tested, None, &test_run, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
     Ok(show::exit_code(test_run.verdict()))
+}
+
+/// Rejects values that would make the result meaningless.
+fn check_values(operation: &Operation) -> Result<()> {
+    let Operation { name, input, .. } = operation;
+    let response = operation.response().unwrap_or(&Value::Null);
+    ensure!(
+        !has_rounded_number(input) && !has_rounded_number(response),
+        "a number is too large to compare exactly; write it as a string"
+    );
+    ensure!(
+        !matches!(*name, "write" | "cas") || response.is_null() || response == input,
+        "this {name} of {input} ends with the value {response}; both lines must have the same"
+    );
+    Ok(())
+}
+
+/// Whether JSON has a whole number beyond 64 bits, which the parser rounds.
+fn has_rounded_number(value: &Value) -> bool {
+    match value {
+        Value::Number(_) => value.is_f64() && value.as_f64().is_some_and(|it| it.abs() > 9e18),
+        Value::Array(values) => values.iter().any(has_rounded_number),
+        Value::Object(fields) => fields.values().any(has_rounded_number),
+        Value::Null | Value::Bool(_) | Value::String(_) => false,
+    }
 }

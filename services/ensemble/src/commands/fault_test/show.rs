@@ -103,7 +103,10 @@ pub(super) fn summary(
     for result in &test_run.results {
         let Some(violation) = &result.violation else { continue };
         let reason = violation.reason.trim_end();
-        text = format!("{text}\n\n{}\n{reason}", paint(Colour::Red, &result.title));
+        text = format!(
+            "{text}\n\n{}\n{reason}",
+            paint(Colour::Red, format!("Violated: {}.", result.title))
+        );
         for operation in
             violation.operations.iter().filter_map(|index| test_run.history.operations.get(*index))
         {
