@@ -315,6 +315,7 @@ function drawAxis(context, width, height, x) {
 }
 
 function drawFaults(context, height, x, offsets) {
+  let labelEnd = 0;
   for (const fault of data.faults) {
     const [left, length] = extent(x, fault.began_us, fault.ended_us, 2);
     if (left + length < GUTTER) continue;
@@ -324,8 +325,12 @@ function drawFaults(context, height, x, offsets) {
     context.globalAlpha = 1;
     context.fillStyle = colours.fault;
     context.fillRect(left, offsets.faults + 17, length, 3);
-    if (length > 16 && length > context.measureText(fault.kind).width - 14)
-      context.fillText(fault.kind, Math.max(left, GUTTER) + 1, offsets.faults + 8);
+    const [start, width] = [Math.max(left, GUTTER) + 1, context.measureText(fault.kind).width];
+    // Faults may overlap, but their labels must not.
+    if (length > 16 && length > width - 14 && labelEnd < start) {
+      context.fillText(fault.kind, start, offsets.faults + 8);
+      labelEnd = start + width + 2;
+    }
   }
 }
 
