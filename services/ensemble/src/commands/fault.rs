@@ -2,6 +2,7 @@
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
+use std::slice;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -113,12 +114,14 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         Fault::Delay { group, min_ms, max_ms } => {
             let (min_ms, max_ms) = (*min_ms, max_ms.unwrap_or((min_ms + 200).min(60_000)));
             ensure!(min_ms <= max_ms, "--max-ms {max_ms} is less than --min-ms {min_ms}");
-            let names = services.inject(group, Injection::Delay { min_ms, max_ms }).await?;
+            let names =
+                services.inject(&group.services, Injection::Delay { min_ms, max_ms }).await?;
             format!("{names}: messages are delayed by {min_ms} to {max_ms} ms")
         }
         Fault::Loss { group, probability } => {
-            let names =
-                services.inject(group, Injection::Drop { probability: *probability }).await?;
+            let names = services
+                .inject(&group.services, Injection::Drop { probability: *probability })
+                .await?;
             format!("{names}: messages are lost with probability {probability}")
         }
         Fault::Freeze(group) => services.freeze(&group.services).await?,
@@ -171,8 +174,8 @@ impl Services {
         Ok(nodes)
     }
 
-    async fn inject(&self, group: &Group, fault: Injection) -> Result<String> {
-        let nodes = self.accepting(&group.services).await?;
+    async fn inject(&self, names: &[String], fault: Injection) -> Result<String> {
+        let nodes = self.accepting(names).await?;
         network::inject(&self.connector, &nodes, &fault).await.map_err(anyhow::Error::msg)?;
         Ok(list(&nodes))
     }
@@ -230,8 +233,11 @@ impl Services {
     async fn freeze(&self, names: &[String]) -> Result<String> {
         let nodes = self.named(names)?;
         for node in nodes.iter().filter(|node| !self.signal(node, Signal::Stop)) {
-            let group = Group { services: vec![node.service.clone()] };
-            self.inject(&group, Injection::Suspend { for_ms: SUSPENSION_MS }).await?;
+            self.inject(
+                slice::from_ref(&node.service),
+                Injection::Suspend { for_ms: SUSPENSION_MS },
+            )
+            .await?;
         }
         Ok(format!("{}: frozen", list(&nodes)))
     }

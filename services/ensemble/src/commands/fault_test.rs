@@ -153,7 +153,8 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         cluster::with_topology(workload.system, &output.cluster(), settings, context, work).await?
     };
     let command = command_line(workload, &options, plan.seed);
-    let report = output.write(workload.system, workload.about, command, &test_run)?;
+    output.write_history(&test_run.history)?;
+    let report = output.write_report(workload.system, workload.about, command, &test_run)?;
     let summary = show::summary(workload.system, Some(plan.seed), &test_run, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
     Ok(show::exit_code(test_run.verdict()))

@@ -32,7 +32,8 @@ pub(super) fn run(
     let (system, seed) = (workload.system, counterexample.seed);
     let command = format!("ensemble test {system} --bug {name} --seed {seed}");
     let about = format!("A simulation with an injected bug: {}.", bug.about);
-    let report = output.write(system, &about, command, &counterexample.test_run)?;
+    output.write_history(&counterexample.test_run.history)?;
+    let report = output.write_report(system, &about, command, &counterexample.test_run)?;
     let text = palette.apply(describe(workload, bug, &counterexample));
     writeln!(io::stdout(), "{text}\nReport: {}", report.display())?;
     Ok(ExitCode::from(VIOLATED))

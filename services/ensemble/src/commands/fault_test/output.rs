@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context as _, Result, ensure};
-use fault_test::TestRun;
+use fault_test::{History, TestRun};
 use serde_json::json;
 
 use crate::commands::Context;
@@ -56,16 +56,8 @@ impl Output {
         self.own.join("cluster")
     }
 
-    /// Writes the history, the results and the report, and returns the path of the report.
-    pub(super) fn write(
-        &self,
-        tested: &str,
-        about: &str,
-        command: String,
-        test_run: &TestRun,
-    ) -> Result<PathBuf> {
-        self.write_file(HISTORY, fault_test::json_lines(&test_run.history))?;
-        self.write_report(tested, about, command, test_run)
+    pub(super) fn write_history(&self, history: &History) -> Result<()> {
+        self.write_file(HISTORY, fault_test::json_lines(history)).map(drop)
     }
 
     /// Writes the results and the report, and returns the path of the report.
