@@ -48,7 +48,7 @@ pub(crate) enum Update {
     Health(Health),
     /// Whether the process has fault injection enabled.
     FaultsEnabled(bool),
-    /// The faults of the network in the process, whoever has injected them.
+    /// The network faults that the process reports, including those from `ensemble fault`.
     Faults(Vec<Injection>),
     View(String),
     /// An event as the node describes it.

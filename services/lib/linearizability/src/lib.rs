@@ -50,7 +50,7 @@ pub trait Model {
 /// An operation of a history. Times have any unit; operations with equal times are concurrent.
 #[derive(Clone, Debug)]
 pub struct Operation<Input, Output> {
-    /// What was invoked.
+    /// The operation and its arguments.
     pub input: Input,
     /// When it was invoked.
     pub invoked: u64,

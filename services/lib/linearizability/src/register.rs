@@ -16,8 +16,8 @@ pub enum Input {
     Read,
     /// Sets the value.
     Write(u64),
-    /// Sets the value to `new` if it is `expected`. One that has failed had no effect, so it is not
-    /// part of a history.
+    /// Sets the value to `new` if it is `expected`. A history leaves out a failed compare-and-set,
+    /// because it had no effect.
     CompareAndSet {
         /// The required value.
         expected: u64,

@@ -35,7 +35,7 @@ impl Debug for Incarnation {
 /// When a request was sent, on the clock of its sender. The response repeats it.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// The incarnation of the sender, because its clock begins anew with each start.
+    /// The incarnation of the sender, because its clock restarts at zero with each process.
     pub incarnation: Incarnation,
     /// The time in microseconds.
     pub at_us: u64,
