@@ -4,7 +4,8 @@
 //! A node that registers with an incarnation must renew its registration before its lease expires.
 //! Only one process is valid per address: a new incarnation at the same address replaces the old
 //! one, which can no longer renew. An expired node is no longer listed. It may only be paused, so
-//! its id stays reserved for its address until it deregisters.
+//! its id stays reserved for its address until it deregisters. It is also *silent* until its
+//! process is known to have exited, and no other node starts a new ring meanwhile.
 //!
 //! A restarted registry restores the reservations. If it has lost them, nodes register again with
 //! the ids that they have, and a new node that was assigned one of these meanwhile must give it up.
@@ -56,6 +57,8 @@ pub(crate) struct NodeTable {
     entries: BTreeMap<Id, Entry>,
     /// The addresses of all assigned ids, also of expired ones.
     reservations: BTreeMap<Id, Arc<str>>,
+    /// The silent nodes, and when each is next probed.
+    silent: BTreeMap<Id, Duration>,
     /// Ids that were assigned during the first lease, while running nodes may still be unknown.
     assigned_early: BTreeSet<Id>,
     registrations: u64,
@@ -69,6 +72,7 @@ impl NodeTable {
             random: PythonRandom::new(id_space),
             entries: BTreeMap::new(),
             reservations: BTreeMap::new(),
+            silent: BTreeMap::new(),
             assigned_early: BTreeSet::new(),
             registrations: 0,
         }
@@ -134,6 +138,7 @@ impl NodeTable {
         let (address, incarnation) = (Arc::<str>::from(address), Some(incarnation));
         self.reservations.insert(id, address.clone());
         self.entries.insert(id, Entry { address, incarnation, number, expires });
+        self.silent.remove(&id);
         Ok(id)
     }
 
@@ -168,6 +173,7 @@ impl NodeTable {
 
     pub(crate) fn deregister(&mut self, id: Id) -> bool {
         self.entries.remove(&id);
+        self.silent.remove(&id);
         self.reservations.remove(&id).is_some()
     }
 
@@ -176,7 +182,28 @@ impl NodeTable {
         let has_expired = |at: Duration| at <= now;
         let expired =
             self.entries.extract_if(.., |_, entry| entry.expires.is_some_and(has_expired));
-        expired.map(|(id, entry)| Peer { id, address: entry.address }).collect()
+        let expired: Vec<_> =
+            expired.map(|(id, entry)| Peer { id, address: entry.address }).collect();
+        self.silent.extend(expired.iter().map(|peer| (peer.id, now)));
+        expired
+    }
+
+    /// The nodes that have expired and may still run.
+    pub(crate) fn silent_nodes(&self) -> Vec<Peer> {
+        self.silent.keys().map(|id| self.peer(*id)).collect()
+    }
+
+    /// The silent nodes to probe now. Each is due once per lease.
+    pub(crate) fn due_probes(&mut self, now: Duration) -> Vec<Peer> {
+        let due = self.silent.iter().filter(|(_, at)| **at <= now);
+        let due: Vec<_> = due.map(|(id, _)| self.peer(*id)).collect();
+        self.silent.extend(due.iter().map(|peer| (peer.id, now + self.lease)));
+        due
+    }
+
+    /// The process of a silent node has exited.
+    pub(crate) fn mark_as_exited(&mut self, id: Id) {
+        self.silent.remove(&id);
     }
 
     /// All nodes in order of registration. Call [`Self::expire`] first.
@@ -187,7 +214,7 @@ impl NodeTable {
     }
 
     fn peer(&self, id: Id) -> Peer {
-        Peer { id, address: self.entries[&id].address.clone() }
+        Peer { id, address: self.reservations[&id].clone() }
     }
 
     /// The predecessor of a node, and the distinct successors of `id + 2^i` for i from 0 to m − 1.

@@ -5,6 +5,7 @@ mod error;
 mod handshake;
 pub(crate) mod metrics;
 mod node;
+mod probe;
 mod registration;
 mod registry;
 mod registry_storage;

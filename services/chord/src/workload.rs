@@ -50,6 +50,7 @@ pub static WORKLOAD: Workload = Workload {
         ("chord/first-save-wins", CRASH_LIMIT),
         ("chord/written-values", "None"),
         ("chord/progress", "Needs r nodes of each group, or all nodes of a smaller group"),
+        ("test/failover", "Fewer than r nodes (3), in a ring of at least 5; the test allows 60 s"),
         ("chord/one-ring", STABLE_LIMIT),
         ("chord/own-interval", "None"),
         ("chord/one-owner", STABLE_LIMIT),
@@ -62,6 +63,7 @@ pub static WORKLOAD: Workload = Workload {
         max_faulty: |nodes| nodes.saturating_sub(1).min(2),
         is_target: |_| false,
         is_recovered: checks::is_recovered,
+        fails_over: true,
         // A node is suspected after 2 s, and its lease ends at about the same time.
         timing: Timing {
             settings: &[],

@@ -75,6 +75,7 @@ pub static WORKLOAD: Workload = Workload {
         max_faulty: |nodes| nodes / 2,
         is_target: |view| view["role"] == "active",
         is_recovered,
+        fails_over: false,
         // A long fault exceeds the 10 s of a legacy node, and the longest pause of the results.
         timing: Timing {
             settings: &[INTERVAL],

@@ -85,6 +85,8 @@ pub static WORKLOAD: Workload = Workload {
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_target: |view| view["role"] == "leader",
         is_recovered: has_one_leader,
+        // The clients fail over themselves, which `progress` checks.
+        fails_over: false,
         // With a short log, a node that was down for a few seconds needs a snapshot. A long fault
         // exceeds the 10 s that a request, a watch or an outage may take.
         timing: Timing {

@@ -70,6 +70,8 @@ pub static WORKLOAD: Workload = Workload {
         is_recovered: |views| {
             views.iter().all(|view| view["is_ready"] == true && view["is_voter"] == true)
         },
+        // A request for a held lock fails in a healthy ring too, so there is another checker.
+        fails_over: false,
         timing: Timing::with_long_fault(Duration::from_secs(11)),
         quick_timing: Timing {
             settings: &[("TOKENRING_HEARTBEAT_MS", "150"), ("TOKENRING_TOKEN_TIMEOUT_MS", "1500")],

@@ -5,7 +5,8 @@
 //! the nodes that have the keys so far. It then serves the interval for one term.
 //!
 //! 1. **Prepare.** A quorum of the old group promises to reject earlier terms. The candidate waits
-//!    until the lease of the previous responsible node has ended.
+//!    until the lease of the previous responsible node has ended. It asks only voters that have
+//!    just responded to it (a pre-vote), so that a node that receives nothing ends no term.
 //! 2. **Discard.** Nodes outside the old group delete their items, which may be outdated.
 //! 3. **Fetch.** The candidate gets the items of the quorum, and thus every acknowledged write.
 //! 4. **Copy.** The new group gets these items.
@@ -156,17 +157,29 @@ impl Chord {
     /// Requests the promises that are missing, or continues if there are enough.
     fn prepare(&mut self, out: &mut Outbox<Self>) {
         let Some(term) = &mut self.term else { return };
-        let (interval, proposal, copies) = (term.interval, term.proposal, self.config.replicas);
+        let (proposal, copies) = (term.proposal, self.config.replicas);
         if let Some(group) = term.promises.elect(&term.replicas, copies, &self.forgotten, self.now)
         {
             term.group = group;
             return self.enter_stage(Stage::Discard, out);
         }
         for (peer, earlier) in term.promises.next_requests(&term.replicas) {
-            let request = PeerRequest::Vote { interval, proposal, step: Step::Prepare };
             let pending = PendingVote { proposal, stage: Stage::Prepare, earlier };
-            self.send_request(&peer, request, Purpose::Vote(pending), out);
+            self.send_request(&peer, PeerRequest::GetInfo, Purpose::PreVote(pending), out);
         }
+    }
+
+    /// A voter has responded to the pre-vote.
+    pub(crate) fn request_promise(
+        &mut self,
+        voter: &Peer,
+        pending: &PendingVote,
+        out: &mut Outbox<Self>,
+    ) {
+        let Some(term) = self.term.as_ref().filter(|term| pending.is_for(term)) else { return };
+        let (interval, proposal) = (term.interval, term.proposal);
+        let request = PeerRequest::Vote { interval, proposal, step: Step::Prepare };
+        self.send_request(voter, request, Purpose::Vote(pending.clone()), out);
     }
 
     fn enter_stage(&mut self, stage: Stage, out: &mut Outbox<Self>) {
@@ -245,9 +258,7 @@ impl Chord {
     ) {
         self.votes.highest_term = self.votes.highest_term.max(vote.highest_term);
         self.note_space(from, &vote.info);
-        let is_current =
-            |term: &&mut Term| term.proposal == pending.proposal && term.stage == pending.stage;
-        let Some(term) = self.term.as_mut().filter(is_current) else { return };
+        let Some(term) = self.term.as_mut().filter(|term| pending.is_for(term)) else { return };
         let is_same_voter = term.promises.incarnation(from) == Some(vote.incarnation);
         match term.stage {
             // Former voters get the commit only so that they delete their items.
@@ -346,5 +357,10 @@ impl Chord {
 impl PendingVote {
     pub(crate) fn proposal(&self) -> Proposal {
         self.proposal
+    }
+
+    /// Whether the election is still at the stage of this request.
+    fn is_for(&self, term: &Term) -> bool {
+        term.proposal == self.proposal && term.stage == self.stage
     }
 }

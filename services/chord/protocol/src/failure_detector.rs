@@ -1,6 +1,9 @@
 //! The failure detector: a node is suspected after several consecutive timeouts, and then treated
 //! as dead. A suspicion may be wrong, for example during a partition, so suspected nodes are
 //! retried periodically.
+//!
+//! Only a response ends a suspicion. A request may come from a node that can send but not receive,
+//! which is of no more use than a dead one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -44,7 +47,11 @@ impl FailureDetector {
     }
 
     pub(crate) fn is_gone(&self, id: Id) -> bool {
-        self.left.contains_key(&id) || self.suspected.iter().any(|peer| peer.id == id)
+        self.has_left(id) || self.is_suspected(id)
+    }
+
+    pub(crate) fn is_suspected(&self, id: Id) -> bool {
+        self.suspected.iter().any(|peer| peer.id == id)
     }
 
     /// Removes a node from the suspected ones. Returns whether it was one.
@@ -89,15 +96,23 @@ impl FailureDetector {
 }
 
 impl Chord {
-    /// Clears the suspicion of a node that has sent a message.
+    /// Clears the suspicion of a node that has responded.
     pub(crate) fn mark_alive(&mut self, from: &Peer, out: &mut Outbox<Self>) {
         self.detector.timeouts.remove(&from.id);
+        if self.predecessor.as_ref() == Some(from) {
+            self.next_predecessor = None;
+        }
         if self.detector.remove_suspected(from.id) {
             Self::emit(Event::SuspicionCleared(from.clone()), out);
         }
-        // The node may be the new successor if it is a member.
+    }
+
+    /// Asks the sender of a message for its state, if it is suspected or may be the new successor.
+    pub(crate) fn check_sender(&mut self, from: &Peer, out: &mut Outbox<Self>) {
         if self.is_member() && self.is_before_successor(from.id) && !self.has_pending(from.id) {
             self.send_request(from, PeerRequest::GetInfo, Purpose::NewSuccessor, out);
+        } else if self.detector.is_suspected(from.id) {
+            self.ping(from, out);
         }
     }
 

@@ -219,6 +219,8 @@ enum Purpose {
     Join,
     /// Checks whether a contact of this joining node is joining too.
     Contact,
+    /// Checks whether a voter and this candidate reach each other.
+    PreVote(PendingVote),
     /// Belongs to an election of this node.
     Vote(PendingVote),
     /// Requests the group of an interval.
@@ -243,6 +245,8 @@ pub struct Chord {
     /// Identifies the ring; the node that creates it chooses the number.
     ring: Option<u64>,
     predecessor: Option<Peer>,
+    /// The id of the last predecessor, also if that is suspected now.
+    last_predecessor: Option<Id>,
     /// The candidate that replaces the predecessor if that turns out to be dead.
     next_predecessor: Option<Peer>,
     /// The successor list, in ring order; empty when the node is alone.
@@ -298,6 +302,7 @@ impl Chord {
             voter: Voter { peer: config.me.clone(), incarnation: random.random() },
             ring: None,
             predecessor: None,
+            last_predecessor: None,
             next_predecessor: None,
             successors: Vec::new(),
             fingers: FingerTable::new(id_space, config.me.clone()),
@@ -370,12 +375,13 @@ impl Chord {
         self.successors.first().unwrap_or(&self.config.me)
     }
 
-    /// The interval for which the node is responsible, if its predecessor is known.
+    /// The interval for which the node is responsible. Without a predecessor it keeps the last one,
+    /// because a predecessor that only this node cannot reach is never replaced.
     fn own_interval(&self) -> Option<Interval> {
         match (&self.predecessor, self.successors.is_empty()) {
             (Some(predecessor), _) => Some(Interval::new(predecessor.id, self.config.me.id)),
             (None, true) => Some(Interval::new(self.config.me.id, self.config.me.id)),
-            (None, false) => None,
+            (None, false) => Some(Interval::new(self.last_predecessor?, self.config.me.id)),
         }
     }
 
@@ -451,7 +457,10 @@ impl Chord {
             (_, Some(_)) if ring != self.ring => return self.totals.ignored += 1,
             (_, _) => (),
         }
-        self.mark_alive(&from, out);
+        if matches!(body, Body::Response { .. }) {
+            self.mark_alive(&from, out);
+        }
+        self.check_sender(&from, out);
         match body {
             Body::Request { request_id, request } => {
                 self.on_peer_request(&from, request_id, request, out)
@@ -601,6 +610,7 @@ impl Chord {
             Purpose::Probe => self.on_probe_response(from, &info, out),
             Purpose::Join => self.on_successor_info(from, info, out),
             Purpose::Contact => self.on_contact_info(from, &info),
+            Purpose::PreVote(pending) => self.request_promise(from, pending, out),
             Purpose::Ping => (),
             Purpose::Lookup(_)
             | Purpose::Replicate(..)
@@ -634,6 +644,7 @@ impl Chord {
             | Purpose::Inquire
             | Purpose::NewSuccessor
             | Purpose::Ping
+            | Purpose::PreVote(_)
             | Purpose::Probe
             | Purpose::Replicate(..) => (),
         }

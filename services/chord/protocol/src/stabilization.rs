@@ -79,7 +79,7 @@ impl Chord {
 
     /// Zave's `rectify`, the handler of `notify`: the sender may be the predecessor.
     pub(crate) fn rectify(&mut self, from: &Peer, out: &mut Outbox<Self>) {
-        if !self.is_member() {
+        if !self.is_member() || self.detector.is_suspected(from.id) {
             return;
         }
         match self.predecessor.clone() {
@@ -227,6 +227,7 @@ impl Chord {
             return;
         }
         self.next_predecessor = None;
+        self.last_predecessor = predecessor.as_ref().map(|peer| peer.id).or(self.last_predecessor);
         self.predecessor.clone_from(&predecessor);
         Self::emit(Event::Predecessor(predecessor), out);
         if self.successors.is_empty() {

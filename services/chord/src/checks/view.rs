@@ -88,8 +88,8 @@ impl View {
     pub(super) fn interval_violation(&self) -> Option<String> {
         let Topology { node, predecessor, ready, phase, .. } = &self.topology;
         let (id, ready) = (node.id, (*ready)?);
-        // A node without a predecessor is alone and serves the whole circle.
-        let own = Interval::new(predecessor.as_ref().unwrap_or(node).id, id);
+        // A node keeps its interval while it has no predecessor.
+        let own = Interval::new(predecessor.as_ref().map_or(ready.after, |peer| peer.id), id);
         match phase {
             Phase::Member if ready == own => None,
             Phase::Member => Some(format!("{id} is responsible for {ready:?}, not {own:?}")),

@@ -251,7 +251,7 @@ impl Registration {
         checked.map_err(Failure::Unreachable)
     }
 
-    /// The other registered nodes. Skips invalid ones.
+    /// The other nodes that may run. Skips invalid ones.
     async fn fetch_others(&self, id_space: IdSpace) -> anyhow::Result<Vec<Peer>> {
         let request = request(pb::GetChordInfoRequest {}, REQUEST_TIMEOUT);
         let response = self.client().await?.get_chord_info(request).await?.into_inner();
@@ -260,7 +260,8 @@ impl Registration {
             let id = wire::id("id", peer.id, id_space).ok()?;
             Some(Peer { id, address })
         };
-        let nodes = response.nodes.into_iter().take(KNOWN_LIMIT).filter_map(peer);
+        let nodes = response.nodes.into_iter().chain(response.silent_nodes);
+        let nodes = nodes.take(KNOWN_LIMIT).filter_map(peer);
         let others = nodes.filter(|peer| *peer.address != *self.address).collect::<Vec<_>>();
         let mut known = locked(&self.known);
         if known.len() + others.len() > KNOWN_LIMIT {

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use super::error::status_with_reason;
+use super::probe::{ProcessState, probe};
 use super::{RegistryStorage, locked};
 use crate::node_table::{NodeTable, RegistrationError};
 use crate::wire;
@@ -58,12 +59,19 @@ impl Registry {
         RegistryServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT)
     }
 
-    /// Removes nodes with expired leases. Runs until the process exits.
+    /// Removes nodes with expired leases, and finds out which of them have exited. Runs until the
+    /// process exits.
     pub(crate) async fn remove_expired(self) {
         let mut interval = tokio::time::interval(EXPIRY_INTERVAL);
         loop {
             interval.tick().await;
             self.expire();
+            let silent = locked(&self.0.table).due_probes(self.now());
+            for (peer, state) in probe(silent).await {
+                if state != ProcessState::MayRun {
+                    locked(&self.0.table).mark_as_exited(peer.id);
+                }
+            }
         }
     }
 
@@ -191,8 +199,11 @@ impl RegistryService for Registry {
     ) -> Result<Response<pb::GetChordInfoResponse>, Status> {
         self.expire();
         let table = locked(&self.0.table);
-        let nodes = wire::encode_peers(&table.nodes());
-        Ok(Response::new(pb::GetChordInfoResponse { nodes, bits: self.0.id_space.bits() }))
+        Ok(Response::new(pb::GetChordInfoResponse {
+            nodes: wire::encode_peers(&table.nodes()),
+            bits: self.0.id_space.bits(),
+            silent_nodes: wire::encode_peers(&table.silent_nodes()),
+        }))
     }
 }
 

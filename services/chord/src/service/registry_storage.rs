@@ -11,15 +11,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chord_protocol::{Id, IdSpace, Peer};
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
-use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::timeout;
+use tokio::task::spawn_blocking;
 
+use super::probe::{ProcessState, probe};
 use crate::node_table::NodeTable;
-
-/// How long a starting registry tries to connect to a node.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Reservations = BTreeMap<Id, Arc<str>>;
 
@@ -47,22 +43,13 @@ impl RegistryStorage {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             text => text.with_context(|| format!("cannot read {path}"))?,
         };
-        let mut probes = JoinSet::new();
-        for line in text.lines() {
-            let peer =
-                self.parse(line).with_context(|| format!("{path}: {line:?} is malformed"))?;
-            probes.spawn(async move {
-                (timeout(PROBE_TIMEOUT, TcpStream::connect(&*peer.address)).await, peer)
-            });
-        }
+        let parse =
+            |line| self.parse(line).with_context(|| format!("{path}: {line:?} is malformed"));
+        let peers = text.lines().map(parse).collect::<anyhow::Result<_>>()?;
         let mut table = NodeTable::new(self.id_space, lease);
-        for (connection, peer) in probes.join_all().await {
-            match connection {
-                // The process has exited. A paused one still accepts connections.
-                Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => (),
-                // For example, the name of a stopped container is unknown.
-                Ok(Err(_)) => table.restore(peer, false),
-                Ok(Ok(_)) | Err(_) => table.restore(peer, true),
+        for (peer, state) in probe(peers).await {
+            if state != ProcessState::Exited {
+                table.restore(peer, state == ProcessState::MayRun);
             }
         }
         Ok(table)

@@ -55,6 +55,27 @@ async fn restarted_registry_assigns_no_id_of_a_frozen_node() {
 }
 
 #[tokio::test]
+async fn node_starts_a_new_ring_only_when_the_expired_nodes_have_exited() {
+    let mut ring = TestRing::stable(5, 2).await;
+    let keys = ring.fill().await;
+    ring.nodes.values().for_each(|node| node.signal(Signal::STOP));
+    let has_registered = async |ring: &TestRing, count| match ring.registered().await? {
+        ids if ids.len() == count => Ok(()),
+        ids => Err(format!("{ids:?} are registered")),
+    };
+    until(async || has_registered(&ring, 0).await).await;
+    ring.run(3);
+    ring.wait_for_log(3, "still joining").await;
+    ring.nodes.values().for_each(|node| node.signal(Signal::CONT));
+    ring.wait_until_stable().await;
+    ring.assert_all_found(&keys).await;
+
+    ring.nodes.clear();
+    ring.run(4);
+    ring.wait_until_stable().await;
+}
+
+#[tokio::test]
 async fn only_one_process_has_an_address() {
     let ring = TestRing::stable(8, 2).await;
     let log = Process::start(NODE, ring.variables(1)).expect_failure(TIMEOUT).await;

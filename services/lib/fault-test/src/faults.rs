@@ -50,6 +50,10 @@ pub struct NemesisConfig {
     /// Whether the system has recovered from a fault, given the views of all its processes. The
     /// next fault waits for this.
     pub is_recovered: fn(&[Value]) -> bool,
+    /// Whether the other nodes serve all requests while up to [`Self::max_faulty`] nodes are down
+    /// or cut off. A long fault of these then lasts until they do. The input of each operation must
+    /// name its `node`.
+    pub fails_over: bool,
     /// The timing of a default run.
     pub timing: Timing,
     /// The timing of a run with `--quick`, in which the nodes have shorter timeouts.
@@ -85,6 +89,7 @@ impl NemesisConfig {
             max_faulty: |_| 1,
             is_target: |_| false,
             is_recovered: |_| true,
+            fails_over: false,
             timing: Timing::with_long_fault(Duration::from_secs(5)),
             quick_timing: Timing::with_long_fault(Duration::from_millis(1_500)),
         }
@@ -146,6 +151,11 @@ impl FaultKind {
             self,
             Self::Partition | Self::OneWayPartition | Self::Bridge | Self::Delay | Self::Loss
         )
+    }
+
+    /// Whether the fault removes some nodes from the rest of the system.
+    pub(crate) fn isolates_nodes(self) -> bool {
+        matches!(self, Self::Kill | Self::Freeze | Self::Partition | Self::OneWayPartition)
     }
 
     /// Whether the fault kills processes, which lose their memory.

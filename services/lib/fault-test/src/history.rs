@@ -182,6 +182,16 @@ impl Recorder {
         (operations.len(), recent.filter(is_new).count())
     }
 
+    /// Whether `count` operations in a row have succeeded, among those that began at or after
+    /// `from_us` and were sent to other nodes than these.
+    pub(crate) fn has_streak(&self, from_us: u64, except: &[String], count: usize) -> bool {
+        let operations = self.operations();
+        let recent = operations.iter().rev().take_while(|operation| from_us <= operation.began_us);
+        let others = recent.filter(|it| !except.iter().any(|node| it.input["node"] == *node));
+        let successes: Vec<_> = others.map(|operation| operation.response().is_some()).collect();
+        successes.split(|has_succeeded| !has_succeeded).any(|streak| count <= streak.len())
+    }
+
     pub(crate) fn elapsed_us(&self) -> u64 {
         microseconds(self.started.elapsed())
     }

@@ -77,7 +77,7 @@ struct Groups {
 }
 
 impl Nemesis<'_> {
-    /// Injects the faults of an episode, and heals them. If it is cancelled, call [`Self::heal`].
+    /// Injects the faults of an episode, and waits for its duration. [`Self::heal`] ends it.
     pub(crate) async fn run(&mut self, episode: Episode) {
         let Episode { kind, duration, overlap, .. } = episode;
         self.begin(kind, duration).await;
@@ -91,7 +91,15 @@ impl Nemesis<'_> {
             }
             None => sleep(duration).await,
         }
-        self.heal().await;
+    }
+
+    /// The active fault, if the other nodes must take over the work of its nodes.
+    pub(crate) fn tolerated_fault(&self) -> Option<Fault> {
+        let fault = &self.faults[self.active.last()?.index];
+        let is_tolerated = self.config.fails_over
+            && fault.kind.isolates_nodes()
+            && fault.nodes.len() <= (self.config.max_faulty)(self.nodes().len());
+        (is_tolerated && fault.problem.is_none()).then(|| fault.clone())
     }
 
     /// Heals all faults.
@@ -113,6 +121,9 @@ impl Nemesis<'_> {
             FaultKind::KillAll | FaultKind::PowerLoss => count,
             FaultKind::MajorityLoss => count / 2 + 1,
             FaultKind::Kill | FaultKind::Wipe | FaultKind::Freeze => {
+                self.schedule.group_size((self.config.max_faulty)(count))
+            }
+            FaultKind::OneWayPartition if self.config.fails_over => {
                 self.schedule.group_size((self.config.max_faulty)(count))
             }
             FaultKind::Partition | FaultKind::OneWayPartition => {

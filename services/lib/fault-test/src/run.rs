@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::Workload;
 use crate::check_result::{CheckResult, Violation};
 use crate::faults::{Fault, FaultKind, Timing};
-use crate::history::Recorder;
+use crate::history::{Recorder, microseconds};
 use crate::load::Load;
 use crate::nemesis::{Cluster, Nemesis};
 use crate::observer::Observer;
@@ -21,6 +21,8 @@ use crate::test_run::TestRun;
 /// The longest wait for a healed system to recover.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const RECOVERY_LIMIT: &str = "Within 60 s after the fault is healed";
+/// How many operations in a row must succeed during a fault that the system tolerates.
+const FAILOVER_OPERATIONS: usize = 30;
 /// The longest wait for the checks that need a stable system.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the clients continue after the last recovery, so that they notice lost data.
@@ -91,7 +93,8 @@ pub async fn run(
         faults: Vec::new(),
         active: Vec::new(),
     };
-    let mut test = Test { options, nemesis, recoveries: 0, stuck: None };
+    let mut test =
+        Test { options, nemesis, recoveries: 0, stuck: None, failovers: 0, outage: None };
     let mut interrupted = std::pin::pin!(interrupted);
     let end = tokio::select! {
         () = &mut interrupted => Ok(true),
@@ -109,13 +112,14 @@ pub async fn run(
         }
     }
     sleep(FINAL_LOAD_TIME).await;
+    let failover = test.failover_result();
     let (recovery, faults) = test.finish();
     recorder.set_faults(faults);
     let (history, problem) = load.end_anyway(workload).await;
     let ended_us = recorder.elapsed_us();
     let (observed, nodes, events) = observer.finish();
     let mut results = (workload.check)(&history);
-    results.extend(observed);
+    results.extend(failover.into_iter().chain(observed));
     results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
     results.push(recovery);
     let mut problems = kinds_without_effect(&options.kinds, &history.faults);
@@ -172,6 +176,10 @@ struct Test<'a> {
     recoveries: usize,
     /// Why the system has not recovered, which ends the test.
     stuck: Option<String>,
+    /// The number of faults during which the other nodes had to take over.
+    failovers: usize,
+    /// The first fault during which they have not.
+    outage: Option<String>,
 }
 
 impl Test<'_> {
@@ -206,11 +214,48 @@ impl Test<'_> {
         for episode in self.nemesis.schedule.round(kinds) {
             sleep(episode.pause).await;
             self.nemesis.run(episode).await;
+            if episode.overlap.is_none() && self.options.timing.long_fault <= episode.duration {
+                self.wait_for_failover().await;
+            }
+            self.nemesis.heal().await;
             if !self.recover().await {
                 return false;
             }
         }
         true
+    }
+
+    /// Prolongs a fault that the system tolerates until the other nodes serve all requests. The
+    /// start of the fault does not count, because no timeout of the system has expired by then.
+    async fn wait_for_failover(&mut self) {
+        let fault = self.nemesis.tolerated_fault().filter(|_| self.outage.is_none());
+        let Some(Fault { kind, nodes, description, began_us, .. }) = fault else { return };
+        let since_us = began_us + microseconds(self.options.timing.long_fault / 2);
+        let failover = async {
+            while !self.nemesis.recorder.has_streak(since_us, &nodes, FAILOVER_OPERATIONS) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        if timeout(RECOVERY_TIMEOUT, failover).await.is_err() {
+            let (seconds, kind) = (RECOVERY_TIMEOUT.as_secs(), kind.name());
+            self.outage = Some(format!(
+                "in {seconds} s of {kind} ({description}), the other nodes never completed \
+                 {FAILOVER_OPERATIONS} operations in a row"
+            ));
+        }
+        self.failovers += 1;
+    }
+
+    /// `None` if the system does not fail over, or if none of the chosen faults makes it do so.
+    fn failover_result(&self) -> Option<CheckResult> {
+        // The first round has a long fault of these kinds, in as few nodes as the system tolerates.
+        let is_due = |kind: &_| matches!(kind, FaultKind::Freeze | FaultKind::OneWayPartition);
+        let applies = 0 < self.failovers || self.options.kinds.iter().any(is_due);
+        let violation =
+            self.outage.clone().map(|reason| Violation { reason, operations: Vec::new() });
+        let title = "While some nodes are down or cut off, the others serve all requests";
+        (applies && self.nemesis.config.fails_over)
+            .then(|| CheckResult::new("test/failover", title, self.failovers, violation))
     }
 
     /// Waits until all processes run, their views show that they have recovered, and as many new

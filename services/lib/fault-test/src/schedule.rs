@@ -37,11 +37,12 @@ impl Schedule {
         Self { random: StdRng::seed_from_u64(seed), short, long, rounds: 0 }
     }
 
-    /// Returns the next round. In the first one, the partition and the freeze are long, or else
+    /// Returns the next round. In the first one, the partitions and the freeze are long, or else
     /// another fault. In later ones, each fault is long with a probability of one third.
     pub(crate) fn round(&mut self, kinds: &[FaultKind]) -> Vec<Episode> {
-        let is_usually_long =
-            |kind: &FaultKind| matches!(kind, FaultKind::Partition | FaultKind::Freeze);
+        let is_usually_long = |kind: &FaultKind| {
+            matches!(kind, FaultKind::Partition | FaultKind::OneWayPartition | FaultKind::Freeze)
+        };
         let substitute = kinds.first().filter(|_| !kinds.iter().any(is_usually_long));
         let mut episodes = Vec::new();
         for kind in kinds {
@@ -123,7 +124,8 @@ mod tests {
                 kinds
             };
             assert_eq!(kinds(|it| it.overlap.is_none()), FaultKind::IN_MEMORY);
-            assert_eq!(kinds(|it| it.duration > LONG), [FaultKind::Freeze, FaultKind::Partition]);
+            let long = [FaultKind::Freeze, FaultKind::Partition, FaultKind::OneWayPartition];
+            assert_eq!(kinds(|it| it.duration > LONG), long);
             assert_eq!(kinds(|it| it.overlap.is_some()).len(), 1);
             assert_eq!(round, schedule(seed).round(FaultKind::IN_MEMORY));
         }

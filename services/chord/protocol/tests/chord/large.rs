@@ -276,3 +276,51 @@ fn nodes_that_leave_together_lose_no_keys() {
         }
     }
 }
+
+/// Fewer than r nodes are cut off in one direction or both, and still reach each other.
+#[test]
+fn others_serve_all_keys_during_a_partition() {
+    for seed in 0..90 {
+        let mut cluster = Cluster::new(seed, 64, 3);
+        let others = cluster.random.random_range(4..10);
+        cluster.join(others);
+        cluster.settle(ms(30_000));
+        cluster.up.shuffle(&mut cluster.random);
+        let cut_off = cluster.up.split_off(cluster.up.len() - cluster.random.random_range(1..=2));
+        let (can_send, can_receive) = (seed % 3 == 0, seed % 3 == 1);
+        for (node, other) in cut_off.iter().flat_map(|it| cluster.up.iter().map(move |to| (it, to)))
+        {
+            if !can_send {
+                cluster.simulator.partition_one_way(*node, *other);
+            }
+            if !can_receive {
+                cluster.simulator.partition_one_way(*other, *node);
+            }
+        }
+        cluster.run(ms(15_000));
+        let keys = keys(30);
+        cluster.save(&keys);
+        cluster.find(&keys, 10);
+    }
+}
+
+/// The second node has no predecessor then, because the first is alive for all others.
+#[test]
+fn others_serve_all_keys_while_two_neighbours_cannot_reach_each_other() {
+    for seed in 0..30 {
+        let mut cluster = Cluster::new(seed, 64, 3);
+        cluster.join(6);
+        cluster.settle(ms(30_000));
+        cluster.up.sort();
+        let at = cluster.random.random_range(0..6);
+        let (first, second) = (cluster.up[at], cluster.up[at + 1]);
+        cluster.simulator.partition_one_way(first, second);
+        cluster.run(ms(15_000));
+        let keys = keys(30);
+        let entry = cluster.up[(at + 2) % 7];
+        let save = |key| (entry, key, Action::Save(b"value".as_slice().into()), Mode::Iterative);
+        for result in cluster.execute(keys.iter().map(Vec::as_slice).map(save).collect()) {
+            assert_eq!(result.map(|it| it.outcome), Ok(Outcome::Saved), "seed {seed}");
+        }
+    }
+}

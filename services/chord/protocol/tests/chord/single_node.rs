@@ -118,11 +118,10 @@ impl TestNode {
         while let Some((from, request_id, request)) = self.requests.pop() {
             let info = member_info(Some(me.clone()), rest.clone());
             let response = match request {
-                PeerRequest::Notify => PeerResponse::Info(info),
+                PeerRequest::Notify | PeerRequest::GetInfo => PeerResponse::Info(info),
                 PeerRequest::Compare { .. } => PeerResponse::Compared(None),
                 PeerRequest::Vote { .. } => granted(info),
-                PeerRequest::GetInfo
-                | PeerRequest::NextHop { .. }
+                PeerRequest::NextHop { .. }
                 | PeerRequest::Execute { .. }
                 | PeerRequest::GetAssignments(_)
                 | PeerRequest::Replicate(..)
