@@ -3,26 +3,24 @@
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::slice;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use chassis::Tls;
 use chassis::client::channel::Connector;
 use chassis::client::inject::{self, Direction, Injection};
 use chassis::platform::{Signal, send_signal};
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand, value_parser};
-use command::{Frontend as _, Node};
-use fault_test::network;
+use command::{Node, has_role};
+use fault_test::network::{self, NamedNode};
 
 use super::Context;
-use super::system::frontend::Terminal;
+use super::system::frontend::{planned_node, planned_units};
 use crate::supervisor::state::State;
 use crate::terminal::suggest::suggestion;
 
 /// The longest suspension that a process accepts, in milliseconds.
 const SUSPENSION_MS: u32 = 600_000;
-/// How long a service has to accept a connection, so that it counts as running.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "Examples:
   ensemble fault partition raft-1,raft-2          two nodes against the other three
@@ -141,13 +139,21 @@ struct Services {
 
 impl Services {
     fn find(context: &Context) -> Result<Self> {
-        let (mut nodes, mut connector) = (Vec::new(), Connector::new(None));
+        let (state, topology) = (context.directory()?.running()?, context.topology().ok());
+        let mut nodes = Vec::new();
         for system in catalog::WORKLOADS.iter().map(|workload| workload.system) {
-            let terminal = Terminal::with_timeout(CONNECT_TIMEOUT.as_secs_f64(), system, context)?;
-            nodes.extend(terminal.nodes(system).into_iter().map(|node| (system, node)));
-            connector = terminal.connector().clone();
+            let mut found = state.as_ref().map(|state| state.nodes(system)).unwrap_or_default();
+            if found.is_empty() {
+                let units = planned_units(topology.as_ref(), system, context);
+                let units = units.iter().filter(|unit| has_role(unit.role.name, system));
+                found = units.map(planned_node).collect();
+            }
+            found.sort();
+            nodes.extend(found.into_iter().map(|node| (system, node)));
         }
-        Ok(Self { nodes, state: context.directory()?.running()?, connector })
+        let certs = state.as_ref().and_then(|state| state.client_certs.as_deref());
+        let connector = Connector::new(certs.map(Tls::read).transpose()?);
+        Ok(Self { nodes, state, connector })
     }
 
     /// Returns the nodes with these names, each once.
@@ -162,20 +168,14 @@ impl Services {
 
     /// Like [`Self::named`], but first checks that each accepts faults, so that a fault is injected
     /// into all or none.
-    async fn accepting(&self, names: &[String]) -> Result<Vec<Node>> {
-        let nodes = self.named(names)?;
-        for Node { service, address, .. } in &nodes {
-            inject::peer_name(&self.connector, address).await.map_err(|reason| {
-                anyhow!(
-                    "{service}: {reason}; it must run with ENSEMBLE_FAULTS=on, and not be frozen"
-                )
-            })?;
-        }
-        Ok(nodes)
+    async fn accepting(&self, names: &[String]) -> Result<Vec<NamedNode>> {
+        network::named(&self.connector, &self.named(names)?).await.map_err(|reason| {
+            anyhow!("{reason}; it must run with ENSEMBLE_FAULTS=on, and not be frozen")
+        })
     }
 
     async fn inject(&self, names: &[String], fault: Injection) -> Result<String> {
-        let nodes = self.accepting(names).await?;
+        let nodes: Vec<_> = self.accepting(names).await?.into_iter().map(|it| it.0).collect();
         network::inject(&self.connector, &nodes, &fault).await.map_err(anyhow::Error::msg)?;
         Ok(list(&nodes))
     }
@@ -194,10 +194,9 @@ impl Services {
         let system = systems.next().context("name a service")?;
         ensure!(systems.all(|other| other == system), "name the services of one system");
         ensure!(!others.iter().any(|it| group.contains(it)), "a service cannot be on both sides");
-        let peer_name = async |node: &Node| inject::peer_name(&self.connector, &node.address).await;
-        for node in group.iter().chain(&others).filter(|_| !from.is_empty()) {
+        for (node, name) in group.iter().chain(&others).filter(|_| !from.is_empty()) {
             ensure!(
-                peer_name(node).await.is_ok_and(|name| name.is_some()),
+                name.is_some(),
                 "{} can only be partitioned from everything; remove --from",
                 node.service
             );
@@ -205,18 +204,21 @@ impl Services {
         let rest =
             self.nodes.iter().filter(|(other, node)| *other == system && !of_either_side(node));
         for (_, node) in rest.filter(|_| from.is_empty()) {
-            match peer_name(node).await {
-                Ok(name) => others.extend(name.map(|_| node.clone())),
+            match inject::peer_name(&self.connector, &node.address).await {
+                Ok(name) => others.extend(name.is_some().then(|| (node.clone(), name))),
                 Err(reason) if reason == inject::FAULTS_ARE_OFF => (),
                 Err(_) => {
                     eprintln!("ensemble: {} does not respond, and is on neither side", node.service)
                 }
             }
         }
-        let partition = network::partition(&self.connector, &group, &others, direction).await;
+        let sides = [&group, &others].map(|side| match side.is_empty() {
+            true => "everything".to_owned(),
+            false => list(side.iter().map(|(node, _)| node)),
+        });
+        let partition = network::partition(&self.connector, group, others, direction).await;
         partition.map_err(anyhow::Error::msg)?;
-        let others = if others.is_empty() { "everything".to_owned() } else { list(&others) };
-        let group = list(&group);
+        let [group, others] = sides;
         Ok(match direction {
             Direction::Both => format!("{group}: partitioned from {others}"),
             Direction::In => format!("{group}: no messages arrive from {others}"),
@@ -263,6 +265,6 @@ impl Services {
     }
 }
 
-fn list(nodes: &[Node]) -> String {
-    nodes.iter().map(|node| node.service.as_str()).collect::<Vec<_>>().join(", ")
+fn list<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
+    nodes.into_iter().map(|node| node.service.as_str()).collect::<Vec<_>>().join(", ")
 }

@@ -96,6 +96,15 @@ pub trait Frontend: Send + Sync + 'static {
         Err(io::Error::other("programs run only in a terminal"))
     }
 
+    /// Prepares another `ensemble` process that uses the same topology.
+    ///
+    /// # Errors
+    ///
+    /// This is not the command line, or its binary cannot be found.
+    fn ensemble(&self) -> io::Result<std::process::Command> {
+        Err(io::Error::other("only the command line can start `ensemble`"))
+    }
+
     /// Whether keys and values are typed with escapes such as `\x00`, as they are printed.
     fn escaped(&self) -> bool {
         false

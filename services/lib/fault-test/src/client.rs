@@ -1,6 +1,7 @@
 //! One client of a workload: it invokes operations at a steady rate and records them in the
 //! history.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -155,6 +156,15 @@ impl Client {
     /// some outcomes are unknown.
     pub fn deadline(&self) -> Duration {
         self.frontend.deadline()
+    }
+
+    /// Prepares an `ensemble` process that uses the system under test, as a user would start it.
+    ///
+    /// # Errors
+    ///
+    /// The test does not run in the command line.
+    pub fn ensemble(&self) -> Result<Command, Failure> {
+        Ok(self.frontend.ensemble()?)
     }
 
     /// A setting of the nodes, such as a token that they require.

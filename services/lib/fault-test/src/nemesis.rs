@@ -207,6 +207,8 @@ impl Nemesis<'_> {
             }
             FaultKind::Partition | FaultKind::OneWayPartition | FaultKind::Bridge => {
                 let frontend = self.cluster.frontend();
+                let named = |nodes| network::named(frontend.connector(), nodes);
+                let (hit, others) = tokio::try_join!(named(hit), named(others))?;
                 network::partition(frontend.connector(), hit, others, *direction).await
             }
             FaultKind::Delay => self.request(hit, DELAY).await,

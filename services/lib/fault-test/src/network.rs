@@ -33,11 +33,10 @@ async fn inject_each(connector: &Connector, faults: Vec<(Node, Injection)>) -> R
 /// Both ends block the messages, so that the partition survives the restart of one.
 pub async fn partition(
     connector: &Connector,
-    group: &[Node],
-    others: &[Node],
+    group: Vec<NamedNode>,
+    others: Vec<NamedNode>,
     direction: Direction,
 ) -> Result<(), String> {
-    let (group, others) = tokio::try_join!(named(connector, group), named(connector, others))?;
     let names = |nodes: &[NamedNode]| -> Vec<String> {
         nodes.iter().filter_map(|(_, name)| name.clone()).collect()
     };
@@ -62,9 +61,10 @@ pub async fn partition(
 }
 
 /// A node, and the name that its peers know it by.
-type NamedNode = (Node, Option<String>);
+pub type NamedNode = (Node, Option<String>);
 
-async fn named(connector: &Connector, nodes: &[Node]) -> Result<Vec<NamedNode>, String> {
+/// Asks these nodes for their names at the same time. An error begins with the name of a service.
+pub async fn named(connector: &Connector, nodes: &[Node]) -> Result<Vec<NamedNode>, String> {
     let mut requests = JoinSet::new();
     for node in nodes.iter().cloned() {
         let connector = connector.clone();

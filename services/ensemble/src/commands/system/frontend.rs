@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,8 @@ use command::{
 use tokio_stream::StreamExt as _;
 
 use super::Context;
-use crate::compose::topology::Selection;
+use crate::compose::plan::Unit;
+use crate::compose::topology::{Selection, Topology};
 use crate::supervisor::state::State;
 use crate::terminal::palette::Palette;
 
@@ -89,6 +91,8 @@ impl Options {
 #[derive(Debug)]
 pub(crate) struct Terminal {
     endpoints: Vec<String>,
+    /// The compose file, if it is not the default one.
+    file: Option<PathBuf>,
     /// The running topology.
     state: Option<State>,
     /// The nodes that `ensemble up SYSTEM` would start, with their roles.
@@ -114,21 +118,15 @@ impl Terminal {
         let state = context.directory()?.running()?;
         let running = state.as_ref().and_then(|state| state.client_certs.as_deref());
         let tls = options.certs.as_deref().or(running).map(Tls::read).transpose()?;
-        let profiles = vec![system.to_owned()];
-        let selection = Selection { profiles, ..Selection::default() };
-        let plan = context.topology().and_then(|it| it.preview(&selection, &context.environment));
-        let units = plan.map(|plan| plan.units).unwrap_or_default();
+        let units = planned_units(context.topology().ok().as_ref(), system, context);
         let planned_settings = units.iter().flat_map(|unit| unit.environment.clone());
         let user_settings = context.environment.iter();
         let user_settings = user_settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let settings = planned_settings.chain(user_settings).collect();
-        let planned = units.iter().map(|unit| {
-            let id = unit.id().unwrap_or(&unit.service).to_owned();
-            let (service, address) = (unit.service.clone(), unit.address.to_string());
-            (unit.role.name, Node { id, service, address })
-        });
+        let planned = units.iter().map(|unit| (unit.role.name, planned_node(unit)));
         Ok(Self {
             endpoints: options.endpoints.clone(),
+            file: context.file.clone(),
             state,
             planned: planned.collect(),
             settings,
@@ -164,6 +162,22 @@ impl Terminal {
         let missing = self.endpoints.is_empty() && !runs;
         missing.then(|| format!("start it with `ensemble up {}`", self.system))
     }
+}
+
+/// Returns the services that `ensemble up SYSTEM` would start, or none if it would fail.
+pub(crate) fn planned_units(
+    topology: Option<&Topology>,
+    system: &str,
+    context: &Context,
+) -> Vec<Unit> {
+    let selection = Selection { profiles: vec![system.to_owned()], ..Selection::default() };
+    let plan = topology.and_then(|it| it.preview(&selection, &context.environment).ok());
+    plan.map(|plan| plan.units).unwrap_or_default()
+}
+
+pub(crate) fn planned_node(unit: &Unit) -> Node {
+    let id = unit.id().unwrap_or(&unit.service).to_owned();
+    Node { id, service: unit.service.clone(), address: unit.address.to_string() }
 }
 
 fn check_address(address: &str) -> Result<()> {
@@ -233,6 +247,14 @@ impl Frontend for Terminal {
         lease_end: Instant,
     ) -> io::Result<Program> {
         Program::start(words, variables, lease_end)
+    }
+
+    fn ensemble(&self) -> io::Result<Command> {
+        let mut command = Command::new(std::env::current_exe()?);
+        if let Some(file) = &self.file {
+            command.arg("--file").arg(file);
+        }
+        Ok(command)
     }
 
     fn escaped(&self) -> bool {
