@@ -137,6 +137,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         Arguments::History(arguments) => return history::run(&arguments, context),
     };
     let output = Output::new(workload.system, options.output.as_deref(), context)?;
+    output.check_history_is_replaceable()?;
     if let Some(name) = &options.bug {
         return bug::run(workload, name, options.seed, &output, context.palette);
     }

@@ -115,7 +115,7 @@ fn files_of_the_user_in_the_output_directory_are_kept() {
     // The second run replaces the results of the first.
     sandbox.succeed(&test);
     sandbox.succeed(&test);
-    for file in ["results.json", "history.jsonl", "report.html"] {
+    for file in ["history.jsonl", "results.json", "report.html"] {
         sandbox.write(file, "mine");
         assert!(sandbox.fail(&test, 1).contains(&format!("{file} exists")));
     }

@@ -27,7 +27,7 @@ impl Output {
     ///
     /// # Errors
     ///
-    /// The test would replace a file that is not from an earlier run.
+    /// The report would replace a file that is not from an earlier run.
     pub(super) fn new(name: &str, chosen: Option<&Path>, context: &Context) -> Result<Self> {
         let chosen = chosen.map(absolute).transpose()?;
         // The processes run in a state directory, because nothing outside of one may be deleted.
@@ -38,9 +38,6 @@ impl Output {
         let directory = chosen.unwrap_or_else(|| own.clone());
         if directory != own {
             check_replaceable(&directory.join(REPORT), fault_test::is_report)?;
-            if name != "history" {
-                check_replaceable(&directory.join(HISTORY), fault_test::is_history)?;
-            }
             check_replaceable(&directory.join(RESULTS), |text| {
                 text.starts_with("{\n  \"tested\":")
             })?;
@@ -49,6 +46,14 @@ impl Output {
         fs::create_dir_all(&directory)
             .with_context(|| format!("cannot make {}", directory.display()))?;
         Ok(Self { directory, own })
+    }
+
+    /// Fails if [`Self::write_history`] would replace a file that is not from an earlier run.
+    pub(super) fn check_history_is_replaceable(&self) -> Result<()> {
+        if self.directory == self.own {
+            return Ok(());
+        }
+        check_replaceable(&self.directory.join(HISTORY), fault_test::is_history)
     }
 
     /// The directory for the processes under test.
