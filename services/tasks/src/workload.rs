@@ -51,7 +51,8 @@ pub static WORKLOAD: Workload = Workload {
         ),
         (
             "tasks/one-attempt",
-            "A shim that is paused for half a lease, alone or with its machine, kills too late",
+            "A machine that is paused for half a lease kills too late; outside Linux, so does \
+             a paused shim",
         ),
         ("tasks/slots", "None"),
         ("tasks/no-overlap", "A worker that was paused or partitioned has 3 s to notice"),

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use crate::sandbox::{SERVICES, Sandbox, eventually, is_alive, send};
+use crate::sandbox::{SERVICES, Sandbox, eventually, is_alive, nohup, send};
 use rustix::process::Signal;
 #[cfg(target_os = "linux")]
 use tokio::net::TcpSocket;
@@ -37,6 +37,20 @@ fn ctrl_c_stops_all_services() {
     let logs = sandbox.succeed(&["logs", "ensemble"]);
     assert!(logs.contains("all services have stopped"), "{logs}");
     assert!(!logs.contains("was killed"), "{logs}");
+}
+
+#[test]
+fn hang_up_stops_no_service_under_nohup() {
+    let mut sandbox = Sandbox::new();
+    let supervisor = sandbox.spawn(nohup(&sandbox.command(&["up"])));
+    sandbox.wait_until_healthy();
+    let before = sandbox.pids();
+    for pid in before.values().chain([&supervisor]) {
+        send(*pid, Signal::HUP);
+    }
+    // The supervisor would have handled the signal before this request.
+    sandbox.succeed(&["restart", "console"]);
+    assert_eq!(sandbox.pids()["overlay-a"], before["overlay-a"]);
 }
 
 #[test]

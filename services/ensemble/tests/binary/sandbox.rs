@@ -58,6 +58,16 @@ pub(crate) fn send(pid: u32, signal: Signal) {
     kill_process(pid, signal).expect("a child process");
 }
 
+/// The same command with SIGHUP ignored, as `nohup` starts it.
+pub(crate) fn nohup(command: &Command) -> Command {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", r#"trap '' HUP; exec "$0" "$@""#]).arg(command.get_program());
+    shell.args(command.get_args()).env_clear().stdin(Stdio::null());
+    shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    shell.current_dir(command.get_current_dir().expect("the sandbox"));
+    shell
+}
+
 /// Returns free ports below the ephemeral range, and below those of `ensemble test`, which another
 /// test may be running. Each port is returned once.
 pub(crate) fn free_ports(count: usize) -> Vec<u16> {
@@ -155,9 +165,13 @@ impl Sandbox {
     }
 
     pub(crate) fn start(&mut self, arguments: &[&str]) -> u32 {
+        self.spawn(self.command(&[&["up"], arguments].concat()))
+    }
+
+    /// Starts a command that runs `ensemble up`.
+    pub(crate) fn spawn(&mut self, mut command: Command) -> u32 {
         let output = fs::File::create(self.path().join("output")).expect("a file");
         let errors = output.try_clone().expect("a file");
-        let mut command = self.command(&[&["up"], arguments].concat());
         let child = command.stdout(output).stderr(errors).spawn().expect("started");
         let pid = child.id();
         self.children.push(child);

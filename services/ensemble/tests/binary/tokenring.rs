@@ -6,13 +6,14 @@ use std::process::{Child, Command};
 
 use rustix::process::Signal;
 
-use crate::sandbox::{Sandbox, eventually, free_ports, is_alive, send};
+use crate::sandbox::{Sandbox, eventually, free_ports, is_alive, nohup, send};
 
 const PATH: &str = "/usr/bin:/bin";
 /// Longer than the default, so that a busy machine costs no command its lock.
 const TOKEN_TIMEOUT_MS: &str = "9000";
-/// Ignores SIGTERM, and so does its child. It writes both process ids into a file.
-const STUBBORN: &str = "trap '' TERM; sleep 600 & echo $$ $! > new; mv new pids; wait";
+/// Ignores SIGTERM and SIGHUP, and so does its child. It writes both process ids into a file.
+const STUBBORN: &str =
+    "trap '' TERM HUP; echo $PPID > shim; sleep 600 & echo $$ $! > new; mv new pids; wait";
 /// Fails if one of those processes exists.
 const NONE_LEFT: &str = "for pid in $(cat pids); do ! kill -0 $pid 2>/dev/null || exit 9; done";
 
@@ -75,6 +76,11 @@ impl Ring {
         self.sandbox.path().join(name).exists()
     }
 
+    fn pids(&self, file: &str) -> Vec<u32> {
+        let text = fs::read_to_string(self.sandbox.path().join(file)).expect("written");
+        text.split_whitespace().map(|pid| pid.parse().expect("a number")).collect()
+    }
+
     fn assert_next_holder_is_alone(&self) {
         let status = self.lock(1, &["--", "sh", "-c", NONE_LEFT]).status().expect("started");
         assert!(status.success(), "{status}");
@@ -107,6 +113,49 @@ fn command_ends_before_the_next_lock_when_the_wrapper_gets_a_signal() {
         ring.assert_next_holder_is_alone();
         fs::remove_file(ring.sandbox.path().join("pids")).expect("it exists");
     }
+}
+
+#[test]
+fn command_ends_before_the_next_lock_when_the_wrapper_and_its_shim_are_killed() {
+    let ring = Ring::start();
+    let wrapper = ring.hold(STUBBORN);
+    // Otherwise one of the two could react to the death of the other.
+    send(wrapper.0.id(), Signal::STOP);
+    send(ring.pids("shim")[0], Signal::KILL);
+    drop(wrapper);
+    assert!(ring.lock(1, &["--", "true"]).status().expect("started").success());
+    // They may be zombies, because their new parent is not ours.
+    assert!(!ring.pids("pids").into_iter().any(is_alive));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn command_ends_before_the_next_lock_when_the_wrapper_and_its_shim_are_paused() {
+    let ring = Ring::start();
+    let mut wrapper = ring.hold(STUBBORN);
+    send(wrapper.0.id(), Signal::STOP);
+    send(ring.pids("shim")[0], Signal::STOP);
+    ring.assert_next_holder_is_alone();
+    send(wrapper.0.id(), Signal::CONT);
+    assert_eq!(wrapper.exit_code(), Some(3));
+}
+
+#[test]
+fn hang_up_ends_the_command_except_under_nohup() {
+    let ring = Ring::start();
+    let script = "trap 'exit 5' TERM; trap 'exit 6' INT; touch pids; while :; do sleep 1; done";
+    let mut wrapper = ring.hold(script);
+    send(wrapper.0.id(), Signal::HUP);
+    assert_eq!(wrapper.exit_code(), Some(5));
+    fs::remove_file(ring.sandbox.path().join("pids")).expect("it exists");
+
+    // The command survives its own SIGHUP only if the wrapper has no handler for it.
+    let script = "touch pids; while [ ! -e go ]; do sleep 1; done; kill -s HUP $$; exit 7";
+    let mut wrapper = Process::start(&mut nohup(&ring.lock(0, &["--", "sh", "-c", script])));
+    eventually("the command runs", || ring.has_file("pids").then_some(()));
+    send(wrapper.0.id(), Signal::HUP);
+    ring.sandbox.write("go", "");
+    assert_eq!(wrapper.exit_code(), Some(7));
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE, shell_command, until_logged
 /// that has left the process group does the same.
 const LONG_COMMAND: &str = "
     alive='while [ ! -e go ]; do echo $TASK_ATTEMPT >> alive; sleep 0.02; done'
-    echo $$ > pid; echo attempt $TASK_ATTEMPT
+    echo $$ > pid; echo $PPID > shim; echo attempt $TASK_ATTEMPT
     setsid sh -c \"$alive\" &
     sh -c \"$alive\"; wait; echo done";
 
@@ -62,6 +62,11 @@ impl LongTask {
     fn attempts(&self) -> Vec<u32> {
         let text = fs::read_to_string(self.directory.join("alive")).unwrap_or_default();
         text.lines().map(|line| line.parse().unwrap()).collect()
+    }
+
+    fn pid(&self, file: &str) -> Pid {
+        let text = fs::read_to_string(self.directory.join(file)).unwrap();
+        Pid::from_raw(text.trim().parse().unwrap()).unwrap()
     }
 
     async fn until_alive(&self, attempt: u32) {
@@ -107,6 +112,36 @@ async fn frozen_worker_loses_its_task_before_another_one_begins() {
     let id = cluster.client().submit(shell_command("true")).await.unwrap();
     cluster.until(id, |task| task.state == State::Succeeded).await;
     task.finish(&cluster, 2..).await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn worker_that_is_frozen_with_its_shim_loses_its_task_before_another_one_begins() {
+    let cluster = Cluster::start(2, &[SHORT_LEASE]);
+    let task = LongTask::start(&cluster).await;
+    let running = cluster.until(task.id, |task| task.state == State::Running).await;
+    let worker = cluster.workers[usize::from(running.worker == "worker-2")].as_ref().unwrap();
+    worker.signal(Signal::STOP);
+    rustix::process::kill_process(task.pid("shim"), Signal::STOP).unwrap();
+    task.until_alive(running.attempt + 1).await;
+    worker.signal(Signal::CONT);
+    task.finish(&cluster, 2..).await;
+}
+
+#[tokio::test]
+async fn command_ends_when_its_worker_and_its_shim_are_killed() {
+    let mut cluster = Cluster::start(1, &[LONG_LEASE]);
+    let task = LongTask::start(&cluster).await;
+    cluster.workers[0].as_ref().unwrap().signal(Signal::STOP);
+    rustix::process::kill_process(task.pid("shim"), Signal::KILL).unwrap();
+    cluster.workers[0] = None;
+    let directory = format!("/proc/{}/cwd", task.pid("pid").as_raw_pid());
+    until("the command is killed", || !Path::new(&directory).exists()).await;
+    // Ends the child that has left the process group.
+    fs::write(task.directory.join("go"), "").unwrap();
+    let name = format!("ensemble-task-worker-{}", cluster.worker_addresses[0]).replace(':', "-");
+    let session = fs::File::open(task.directory.join(name)).unwrap();
+    until("all processes have ended", || session.try_lock().is_ok()).await;
 }
 
 #[tokio::test]

@@ -2,7 +2,8 @@
 //! containerd.
 //!
 //! It kills the command and all its descendants when this process dies, requests a stop, or no
-//! longer renews the lease. The lease covers the case that this process is paused.
+//! longer renews the lease. The lease covers the case that this process is paused. If the shim is
+//! killed too, its watchdog kills the command. If it is paused too, an alarm resumes it on Linux.
 //!
 //! It is the same program, started with the argument `shim`. Requests and results are one JSON
 //! object per line. Its standard output and error are those of the command. A

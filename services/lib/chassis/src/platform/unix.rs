@@ -36,8 +36,11 @@ impl StopSignals {
         })
     }
 
-    /// Listens for SIGHUP too. Without this, `nohup` can make the process ignore it.
+    /// Listens for SIGHUP too, unless the process ignores it, as under `nohup`.
     pub fn with_hang_up(self) -> io::Result<Self> {
+        if ignores_hang_up() {
+            return Ok(self);
+        }
         Ok(Self { hang_up: Some(signal(SignalKind::hangup())?), ..self })
     }
 
@@ -56,6 +59,12 @@ impl StopSignals {
             _ = hang_up => StopSignal::Terminate,
         }
     }
+}
+
+/// Whether this process ignores SIGHUP. No safe call returns that, but a child inherits it.
+fn ignores_hang_up() -> bool {
+    let mut shell = Command::new(super::shim::SHELL);
+    shell.args(["-c", "kill -s HUP $$"]).env_clear().status().is_ok_and(|it| it.success())
 }
 
 /// Shields a new process from the signals of this terminal, such as Ctrl-C and hang-up.

@@ -1,7 +1,10 @@
 //! The shim on Linux and macOS. It runs one command after the other, each in a process group of
 //! its own. Its standard input is a socket for requests and results.
 
+#[cfg(target_os = "linux")]
+mod alarm;
 mod terminal;
+mod watchdog;
 
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -11,13 +14,14 @@ use std::path::PathBuf;
 use std::process::{Child, ExitCode, ExitStatus};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use std::{env, fs, thread};
 
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, getrlimit,
-    kill_process, kill_process_group, setrlimit, setsid, wait, waitid, waitpgid,
+    kill_process, kill_process_group, setrlimit, setsid, waitid, waitpgid,
 };
 use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
@@ -25,6 +29,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 
 use self::terminal::Terminal;
 pub use self::terminal::{TerminalShim, run_if_terminal_shim};
+use self::watchdog::Watchdog;
 use super::{CHECK_INTERVAL, Cause, Event, Launch, Output, PIPE_BYTES, ShimRequest, json_line};
 
 /// The shell for command lines.
@@ -170,6 +175,19 @@ fn kill_orphans(except: &[Pid]) -> io::Result<()> {
     }
 }
 
+/// Whether this process has adopted orphans. Linux gives them to the main thread, which must be the
+/// caller. The children that other threads have started do not count.
+fn has_orphans() -> bool {
+    #[cfg(target_os = "linux")]
+    {
+        use nix::sys::wait::{WaitPidFlag, waitpid};
+        let flags = WaitPidFlag::WNOHANG | WaitPidFlag::__WNOTHREAD;
+        waitpid(None, Some(flags)) != Err(nix::Error::ECHILD)
+    }
+    #[cfg(not(target_os = "linux"))]
+    false
+}
+
 /// Makes this process the parent of the orphans among its descendants, so that it can kill them.
 pub fn adopt_orphans() {
     #[cfg(target_os = "linux")]
@@ -214,6 +232,8 @@ struct Current {
     state: Mutex<State>,
     /// Used only while the state is locked, because the shim may then be in the command's group.
     terminal: Option<Terminal>,
+    /// Missing before the first command, and on a machine without a shell.
+    watchdog: Mutex<Option<Watchdog>>,
 }
 
 #[derive(Default)]
@@ -257,6 +277,14 @@ impl State {
         }
     }
 
+    /// The time until the next [`Self::check`], if a command runs.
+    fn check_delay(&self) -> Option<Duration> {
+        let left = Duration::from_millis(self.lease_end.saturating_sub(clock_ms()).max(1));
+        let has_lease = self.stopped != Some(Cause::Lease);
+        let delay = if has_lease { left.min(CHECK_INTERVAL) } else { CHECK_INTERVAL };
+        (self.lease_end > 0).then_some(delay)
+    }
+
     fn signal(&self, signal: Signal) {
         if let Some(group) = self.group {
             // The command may have just ended.
@@ -270,21 +298,39 @@ impl Current {
         self.state.lock().expect("not poisoned")
     }
 
+    fn watchdog(&self) -> MutexGuard<'_, Option<Watchdog>> {
+        self.watchdog.lock().expect("not poisoned")
+    }
+
     /// Executes requests until the parent closes the socket, and then stops the command.
     fn control(&self, requests: UnixStream, commands: &SyncSender<Started>) {
         let mut requests = BufReader::new(requests);
-        let (mut line, mut has_read_timeout) = (Vec::new(), false);
+        let (mut line, mut read_timeout) = (Vec::new(), None);
+        // Fails only beyond the limit of pending signals. The shim then works unless it is paused.
+        #[cfg(target_os = "linux")]
+        let mut alarm = alarm::Alarm::new();
         loop {
-            match requests.read_until(b'\n', &mut line) {
+            // Unlike `read_until`, `fill_buf` returns when this process is resumed.
+            let filled = requests.fill_buf().map(drop);
+            match filled.and_then(|()| requests.read_until(b'\n', &mut line)) {
                 Ok(1..) => match serde_json::from_slice(&line) {
                     Ok(request) => {
                         line.clear();
+                        #[cfg(target_os = "linux")]
+                        if let ShimRequest::Run(Launch { lease_end, .. })
+                        | ShimRequest::Renew(lease_end) = request
+                            && let Ok(alarm) = &mut alarm
+                        {
+                            // 0 would turn the alarm off.
+                            alarm.set(lease_end.max(1));
+                        }
                         self.execute(request, commands);
                     }
                     Err(_) => break,
                 },
                 // `line` keeps the part that has been read.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => (),
+                Err(error) if error.kind() == ErrorKind::Interrupted => (),
                 Ok(0) | Err(_) => break,
             }
             let mut state = self.state();
@@ -292,10 +338,9 @@ impl Current {
             if let (Some(terminal), Some(group)) = (&self.terminal, state.group) {
                 terminal.resume(group);
             }
-            let is_busy = state.lease_end > 0;
-            if is_busy != has_read_timeout {
-                has_read_timeout = is_busy;
-                let timeout = is_busy.then_some(CHECK_INTERVAL);
+            let timeout = state.check_delay();
+            if timeout != read_timeout {
+                read_timeout = timeout;
                 // Fails on macOS if the parent has closed the socket.
                 if requests.get_ref().set_read_timeout(timeout).is_err() {
                     break;
@@ -310,6 +355,8 @@ impl Current {
             ShimRequest::Run(launch) => {
                 let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms() + limit);
                 let mut state = self.state();
+                let mut watchdog = self.watchdog();
+                *watchdog = watchdog.take().or_else(|| Watchdog::start().ok());
                 // The parent may have been paused since it checked the lease.
                 let stopped = (launch.lease_end <= clock_ms()).then_some(Cause::Lease);
                 let child = match (stopped, &self.terminal) {
@@ -318,6 +365,8 @@ impl Current {
                     (None, None) => start(&launch),
                 };
                 let group = child.as_ref().ok().map(Pid::from_child);
+                watchdog.take_if(|watchdog| watchdog.watch(group).is_err());
+                drop(watchdog);
                 let Launch { lease_end, grace_ms, .. } = launch;
                 *state =
                     State { group, lease_end, grace_ms, time_limit_end, stopped, kill_at: None };
@@ -348,6 +397,10 @@ impl Current {
         for (launch, child) in commands {
             let status = child.and_then(|child| self.finish(child));
             let State { stopped, .. } = std::mem::take(&mut *self.state());
+            if self.terminal.is_some() {
+                // The caller kills this process next, and would be left with a zombie.
+                *self.watchdog() = None;
+            }
             results.write_all(&json_line(&launch.exit(status.map(exit_code), stopped))?)?;
         }
         Ok(())
@@ -375,8 +428,10 @@ impl Current {
             let _ = kill_process_group(group, Signal::KILL);
         }
         self.state().group = None;
-        if !matches!(wait(WaitOptions::NOHANG), Err(Errno::CHILD)) {
-            kill_orphans(&[])?;
+        let mut watchdog = self.watchdog();
+        watchdog.take_if(|watchdog| watchdog.watch(None).is_err());
+        if has_orphans() {
+            kill_orphans(watchdog.as_ref().map(Watchdog::pid).as_slice())?;
         }
         Ok(status)
     }
