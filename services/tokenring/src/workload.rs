@@ -3,13 +3,14 @@
 
 mod bugs;
 mod checkers;
+mod wrapper;
 
 use std::time::Duration;
 
 use fault_test::{Client, Failure, FaultKind, NemesisConfig, Timing, Workload};
 use rand::Rng as _;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::client::{self, Guard, LockError, LockOptions};
 
@@ -25,8 +26,9 @@ const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 4_500;
 pub static WORKLOAD: Workload = Workload {
     system: "tokenring",
     about: "Clients take the lock and release it, mostly after a moment and sometimes after \
-            seconds. Half of them stay with a node that is cut off.",
-    client: |client| Box::pin(compete(client)),
+            seconds. Half of them stay with a node that is cut off. One more runs `lock -- COMMAND`, \
+            and kills or pauses it.",
+    client: |client| Box::pin(work(client)),
     finish: None,
     check: checkers::check,
     limits: &[
@@ -34,6 +36,11 @@ pub static WORKLOAD: Workload = Workload {
             "tokenring/mutual-exclusion",
             "A holder whose whole machine is paused notices too late; clock rates differ by at \
              most 3 %",
+        ),
+        (
+            "tokenring/command-ends",
+            "A command whose whole machine is paused is killed too late; macOS and Windows have \
+             more limits",
         ),
         (
             "tokenring/fencing-order",
@@ -96,11 +103,23 @@ fn connect(client: &Client) -> anyhow::Result<Vec<Connection>> {
     nodes.map(|node| Ok((connect(&[node.address])?, Some(node.service)))).collect()
 }
 
+fn token_timeout(client: &Client) -> Duration {
+    let timeout_ms = client.setting("TOKENRING_TOKEN_TIMEOUT_MS").and_then(|it| it.parse().ok());
+    Duration::from_millis(timeout_ms.unwrap_or(DEFAULT_TOKEN_TIMEOUT_MS))
+}
+
+async fn work(mut client: Client) -> Result<(), Failure> {
+    if client.number > 0 {
+        return compete(client).await;
+    }
+    let commands = wrapper::run_commands(client.fork());
+    tokio::try_join!(compete(client), commands).map(drop)
+}
+
 async fn compete(mut client: Client) -> Result<(), Failure> {
     let connections = connect(&client)?;
-    let timeout_ms = client.setting("TOKENRING_TOKEN_TIMEOUT_MS").and_then(|it| it.parse().ok());
-    let timeout_ms = timeout_ms.unwrap_or(DEFAULT_TOKEN_TIMEOUT_MS);
-    let token_timeout = Duration::from_millis(timeout_ms);
+    let token_timeout = token_timeout(&client);
+    let timeout_ms = token_timeout.as_millis() as u64;
     let mut long_hold_at = Instant::now() + token_timeout;
     let (mut current, mut has_locked) = (client.number as usize, false);
     // Even in a short run, each client waits for its turn.
@@ -132,8 +151,8 @@ async fn compete(mut client: Client) -> Result<(), Failure> {
         operation
             .succeeded(json!({ "fencing_token": fencing_token, "valid_ms": valid_ms.floor() }));
         let mut time = client.random.random_range(Duration::ZERO..=SHORT_HOLD_TIME);
-        // Two clients sometimes hold the lock for so long that a fault begins or ends meanwhile.
-        if client.number < 2 && long_hold_at <= Instant::now() {
+        // One client sometimes holds the lock for so long that a fault begins or ends meanwhile.
+        if client.number == 0 && long_hold_at <= Instant::now() {
             time = token_timeout.mul_f64(client.random.random_range(0.2..1.3));
             let pause = token_timeout.mul_f64(client.random.random_range(2.0..6.0));
             long_hold_at = Instant::now() + time + pause;
@@ -143,12 +162,12 @@ async fn compete(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Holds a lock for some time, or until it is lost. Records until when the client has believed that
-/// it holds the lock, counted from `began`, the time of its request.
+/// Holds a lock for some time, or until its lease ends. Records until when the client has believed
+/// that it holds the lock, counted from `began`, the time of its request.
 async fn hold(client: &mut Client, guard: Guard, began: Instant, time: Duration) {
-    tokio::select! {
-        _ = client.wait_for(sleep(time)) => (),
-        _ = guard.lost() => (),
+    if let Some(Ok(_)) = client.wait_for(timeout(time, guard.lost())).await {
+        // A client may use its lease to the end, so restarted nodes must still honour it.
+        client.wait_for(sleep_until(guard.valid_until())).await;
     }
     // A client that was starved of CPU time wakes up after its lease, and does nothing more.
     let valid_us = (guard.valid_until().min(Instant::now()) - began).as_micros();

@@ -2,7 +2,8 @@
 //!
 //! A client holds the lock from the response to its `lock` until `valid_ms` after the request. That
 //! time is in the `unlock`, whether or not it succeeds, and otherwise in the response. A client
-//! that asks for the lock again no longer believes that it holds it.
+//! that asks for the lock again no longer believes that it holds it. A command holds the lock for
+//! as long as it was seen to run.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +36,17 @@ impl Lock<'_> {
         self.from_us < self.until_us
     }
 
+    fn is_for_command(&self) -> bool {
+        self.request.input["command"] == true
+    }
+
+    /// When the lock may be granted again. A wrapper that is killed or paused leaves a lease.
+    fn free_at_us(&self) -> u64 {
+        let is_abandoned = self.request.input["fault"].is_string();
+        let lease_us = self.token_timeout_us().filter(|_| is_abandoned);
+        self.until_us.max(self.from_us) + lease_us.unwrap_or(0)
+    }
+
     fn token_timeout_us(&self) -> Option<u64> {
         Some(self.request.input["token_timeout_ms"].as_u64()? * 1_000)
     }
@@ -48,7 +60,7 @@ impl Lock<'_> {
 pub(super) fn check(history: &History) -> Vec<CheckResult> {
     let locks = locks(history);
     let result = |id, title, violation| CheckResult::new(id, title, locks.len(), violation);
-    vec![
+    let mut results = vec![
         result(
             "tokenring/mutual-exclusion",
             "Two clients never hold the lock at the same time",
@@ -74,7 +86,15 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
             "Every client that keeps asking gets the lock",
             find_starvation(history),
         ),
-    ]
+    ];
+    // The simulator runs no commands.
+    if history.of("lock").any(|(_, operation)| operation.input["command"] == true) {
+        let commands = locks.iter().filter(|lock| lock.is_for_command()).count();
+        let title = "The command of `lock` has ended before the next client gets the lock";
+        let violation = find_surviving_command(&locks);
+        results.insert(1, CheckResult::new("tokenring/command-ends", title, commands, violation));
+    }
+    results
 }
 
 /// Returns the locks in the order in which their clients received them.
@@ -128,6 +148,25 @@ fn find_overlap(locks: &[Lock<'_>]) -> Option<Violation> {
         locks.len()
     );
     Some(first.violation(second, reason))
+}
+
+fn find_surviving_command(locks: &[Lock<'_>]) -> Option<Violation> {
+    locks.iter().filter(|lock| lock.is_for_command()).find_map(|command| {
+        let next = locks.iter().find(|lock| command.fencing_token < lock.fencing_token)?;
+        (next.from_us < command.until_us).then(|| {
+            let reason = format!(
+                "client {} got lock {} at {}, but the command of lock {} still ran at {} \
+                 (fault of its processes: {})",
+                next.request.client,
+                next.fencing_token,
+                seconds(next.from_us),
+                command.fencing_token,
+                seconds(command.until_us),
+                command.request.input["fault"].as_str().unwrap_or("none")
+            );
+            command.violation(next, reason)
+        })
+    })
 }
 
 /// A lock follows all locks that were received before it. If it had expired on arrival, it follows
@@ -195,7 +234,7 @@ fn find_outage(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation> {
         kinds.contains(&fault.kind) && !overlaps_another(fault, faults)
     };
     locks.iter().zip(locks.iter().skip(1)).find_map(|(lock, next)| {
-        let (from_us, until_us) = (lock.until_us.max(lock.from_us), next.from_us);
+        let (from_us, until_us) = (lock.free_at_us(), next.from_us);
         let unused_us = until_us.saturating_sub(from_us);
         let is_during = |fault: &&Fault| fault.began_us < until_us && from_us < fault.recovered_us;
         let is_outage = MIN_OUTAGE_US.max(lock.token_timeout_us()? + PROGRESS_MARGIN_US)
@@ -284,6 +323,15 @@ mod tests {
         assert_eq!(failed(&[lock(0, 0, 1), lock(1, 900, 2)], Vec::new()), expected);
         let renewed = [lock(0, 0, 1), lock(1, 2_000, 2), unlock(0, 2_500)];
         assert_eq!(failed(&renewed, Vec::new()), expected);
+    }
+
+    #[test]
+    fn command_that_runs_after_the_next_lock_fails() {
+        let command = Operation { input: json!({ "command": true }), ..lock(0, 0, 1) };
+        let failed_at =
+            |at_ms| failed(&[command.clone(), lock(1, 2_000, 2), unlock(0, at_ms)], Vec::new());
+        assert_eq!(failed_at(2_001), [""; 0]);
+        assert_eq!(failed_at(2_002), ["tokenring/mutual-exclusion", "tokenring/command-ends"]);
     }
 
     #[test]

@@ -1,0 +1,171 @@
+//! A client that runs `ensemble tokenring lock -- COMMAND`, and kills or pauses that wrapper.
+//!
+//! The command is a shell, which the client asks for its fencing token again and again. A response
+//! proves that the shell still ran when it was asked, whatever the wrapper reports.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use chassis::platform::shim::SHELL;
+use chassis::platform::{Signal, detach_from_terminal, send_signal};
+use fault_test::{Client, Failure};
+use rand::Rng as _;
+use rand::seq::IndexedRandom as _;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{ROLE, WAIT, token_timeout};
+
+/// The shell that responds is a child of the command, and both ignore SIGTERM.
+const COMMAND: &[&str] = match cfg!(unix) {
+    true => &[SHELL, "-c", "trap '' TERM; SHIM=$PPID $0; exit", SHELL],
+    false => &[SHELL, "/D", "/Q", "/K"],
+};
+const QUESTION: &str = match cfg!(unix) {
+    true => "echo $ENSEMBLE_FENCE $SHIM\n",
+    false => "echo %ENSEMBLE_FENCE% 0\n",
+};
+const QUESTION_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy)]
+#[cfg_attr(windows, expect(dead_code, reason = "Windows has no signals"))]
+enum Target {
+    Wrapper,
+    Shim,
+}
+
+/// The name of a fault, and its signals.
+type ProcessFault = (&'static str, &'static [(Target, Signal)]);
+
+/// The faults of successive commands. Without one, the command waits for a fault of its node.
+const FAULTS: &[Option<ProcessFault>] = &[
+    #[cfg(target_os = "linux")]
+    Some(("pause both", &[(Target::Wrapper, Signal::Stop), (Target::Shim, Signal::Stop)])),
+    None,
+    // The wrapper is paused first, so that neither can react to the death of the other.
+    #[cfg(unix)]
+    Some((
+        "kill both",
+        &[
+            (Target::Wrapper, Signal::Stop),
+            (Target::Shim, Signal::Kill),
+            (Target::Wrapper, Signal::Kill),
+        ],
+    )),
+    #[cfg(unix)]
+    Some(("kill the wrapper", &[(Target::Wrapper, Signal::Kill)])),
+    None,
+    #[cfg(unix)]
+    Some(("pause the wrapper", &[(Target::Wrapper, Signal::Stop)])),
+];
+
+/// Runs one command after the other, with pauses in which the other clients get the lock.
+pub(super) async fn run_commands(mut client: Client) -> Result<(), Failure> {
+    let (token_timeout, nodes) = (token_timeout(&client), client.nodes(ROLE));
+    let mut count = 0;
+    while client.next().await || count == 0 {
+        let node = nodes.choose(&mut client.random).expect("the ring has nodes");
+        let fault = FAULTS[count % FAULTS.len()];
+        let input = json!({
+            "command": true,
+            "fault": fault.map(|(name, _)| name),
+            "node": node.service,
+            "token_timeout_ms": token_timeout.as_millis() as u64,
+        });
+        let operation = client.begin("lock", input);
+        // Read after the time of the operation, so that no command seems to run for too long.
+        let began = Instant::now();
+        let mut wrapper = Wrapper::start(&client, &node.address)?;
+        let Some((fencing_token, shim)) = wrapper.ask().await else {
+            operation.unknown("the command did not respond");
+            continue;
+        };
+        operation.succeeded(json!({ "fencing_token": fencing_token }));
+        count += 1;
+        // Long enough for the next client to get a lock that is lost in the first third.
+        let time = token_timeout * 3 / 2;
+        let mut ran_at = began;
+        let watch = wrapper.watch(fault.map_or(&[], |(_, signals)| signals), shim, &mut ran_at);
+        client.wait_for(timeout(time, watch)).await;
+        let valid_ms = (ran_at - began).as_micros() as f64 / 1e3;
+        let input = json!({ "fencing_token": fencing_token, "valid_ms": valid_ms });
+        let operation = client.begin("unlock", input);
+        match fault.is_none() && timeout(WAIT, wrapper.finish()).await.is_ok() {
+            true => operation.succeeded(json!("exited")),
+            false => operation.unknown("the wrapper was killed"),
+        }
+        drop(wrapper);
+        let pause = token_timeout.mul_f64(client.random.random_range(3.0..5.0));
+        client.wait_for(sleep(pause)).await;
+    }
+    Ok(())
+}
+
+/// A process of `ensemble tokenring lock`. Dropping it kills it, and ends the input of its shell.
+struct Wrapper {
+    process: Child,
+    /// The fencing token, and the process id of the shim.
+    responses: mpsc::Receiver<(u64, u32)>,
+}
+
+impl Wrapper {
+    fn start(client: &Client, address: &str) -> Result<Self, Failure> {
+        let (mut command, wait) = (client.ensemble()?, WAIT.as_secs().to_string());
+        command.args(["tokenring", "--endpoints", address, "--timeout", &wait, "lock", "--"]);
+        command.args(COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        detach_from_terminal(&mut command);
+        let mut process = command.spawn()?;
+        let lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();
+        let parse = |line: String| {
+            let (fencing_token, shim) = line.trim().split_once(' ')?;
+            Some((fencing_token.parse().ok()?, shim.parse().ok()?))
+        };
+        let (sender, responses) = mpsc::channel(1);
+        let mut parsed = lines.map_while(Result::ok).filter_map(parse);
+        thread::spawn(move || parsed.try_for_each(|response| sender.blocking_send(response)));
+        Ok(Self { process, responses })
+    }
+
+    /// Returns `None` if the wrapper and all processes of its command have ended.
+    async fn ask(&mut self) -> Option<(u64, u32)> {
+        self.process.stdin.as_mut()?.write_all(QUESTION.as_bytes()).ok()?;
+        self.responses.recv().await
+    }
+
+    /// Sends the signals, and moves `ran_at` forward for as long as the command responds.
+    async fn watch(&mut self, mut signals: &[(Target, Signal)], shim: u32, ran_at: &mut Instant) {
+        loop {
+            sleep(QUESTION_INTERVAL).await;
+            let asked_at = Instant::now();
+            if self.ask().await.is_none() {
+                return;
+            }
+            *ran_at = asked_at;
+            for (target, signal) in std::mem::take(&mut signals) {
+                let pid = match target {
+                    Target::Wrapper => self.process.id(),
+                    Target::Shim => shim,
+                };
+                // The process may have just exited, because the lock was lost.
+                let _ = send_signal(pid, *signal);
+            }
+        }
+    }
+
+    /// Lets the command exit, and waits until the wrapper has released the lock.
+    async fn finish(&mut self) {
+        self.process.stdin = None;
+        while self.responses.recv().await.is_some() {}
+    }
+}
+
+impl Drop for Wrapper {
+    fn drop(&mut self) {
+        // It may have exited already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
