@@ -43,6 +43,10 @@ async fn until(what: &str, is_true: impl Fn() -> bool) {
     }
 }
 
+fn is_running(pid: Pid) -> bool {
+    Path::new(&format!("/proc/{}/cwd", pid.as_raw_pid())).exists()
+}
+
 struct LongTask {
     id: i64,
     directory: PathBuf,
@@ -122,8 +126,10 @@ async fn worker_that_is_frozen_with_its_shim_loses_its_task_before_another_one_b
     let running = cluster.until(task.id, |task| task.state == State::Running).await;
     let worker = cluster.workers[usize::from(running.worker == "worker-2")].as_ref().unwrap();
     worker.signal(Signal::STOP);
+    let command = task.pid("pid");
     rustix::process::kill_process(task.pid("shim"), Signal::STOP).unwrap();
     task.until_alive(running.attempt + 1).await;
+    assert!(!is_running(command), "two attempts run at the same time");
     worker.signal(Signal::CONT);
     task.finish(&cluster, 2..).await;
 }
@@ -135,8 +141,7 @@ async fn command_ends_when_its_worker_and_its_shim_are_killed() {
     cluster.workers[0].as_ref().unwrap().signal(Signal::STOP);
     rustix::process::kill_process(task.pid("shim"), Signal::KILL).unwrap();
     cluster.workers[0] = None;
-    let directory = format!("/proc/{}/cwd", task.pid("pid").as_raw_pid());
-    until("the command is killed", || !Path::new(&directory).exists()).await;
+    until("the command is killed", || !is_running(task.pid("pid"))).await;
     // Ends the child that has left the process group.
     fs::write(task.directory.join("go"), "").unwrap();
     let name = format!("ensemble-task-worker-{}", cluster.worker_addresses[0]).replace(':', "-");
@@ -180,9 +185,7 @@ async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
     });
     let following = tokio::spawn(following.await.collect::<Vec<_>>());
     cluster.masters[0] = None;
-    let pid = || fs::read_to_string(task.directory.join("pid")).unwrap();
-    until("the command is stopped", || !Path::new(&format!("/proc/{}/cwd", pid().trim())).exists())
-        .await;
+    until("the command is stopped", || !is_running(task.pid("pid"))).await;
     cluster.start_master(0);
     task.until_alive(2).await;
     task.finish(&cluster, 2..).await;

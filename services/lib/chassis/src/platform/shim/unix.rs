@@ -39,6 +39,8 @@ pub const INHERITED: &[&str] = &["HOME", "LANG", "LC_ALL", "PATH", "TMPDIR", "TZ
 /// Whether [`Launch::memory`] and [`Launch::processes`] are enforced. macOS compares a limit of
 /// memory with the address space, of which every process reserves gigabytes.
 pub const HAS_LIMITS: bool = cfg!(target_os = "linux");
+/// Whether a shim that is paused still kills its command when the lease ends.
+pub const HAS_ALARM: bool = cfg!(target_os = "linux");
 
 /// The shims of this process. Locked while one starts, so that it is not taken for an orphan.
 static SHIMS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());

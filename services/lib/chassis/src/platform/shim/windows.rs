@@ -34,6 +34,8 @@ pub const INHERITED: &[&str] =
     &["COMSPEC", "PATH", "PATHEXT", "SYSTEMROOT", "TEMP", "TMP", "USERNAME", "USERPROFILE"];
 /// Whether [`Launch::memory`] and [`Launch::processes`] are enforced.
 pub const HAS_LIMITS: bool = false;
+/// Whether a shim that is paused still kills its command when the lease ends.
+pub const HAS_ALARM: bool = false;
 /// The variable with the name of the pipe for the result.
 const RESULT_PIPE: &str = "SHIM_RESULT_PIPE";
 
