@@ -26,8 +26,8 @@ const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 4_500;
 pub static WORKLOAD: Workload = Workload {
     system: "tokenring",
     about: "Clients take the lock and release it, mostly after a moment and sometimes after \
-            seconds. Half of them stay with a node that is cut off. One more runs `lock -- COMMAND`, \
-            and kills or pauses it.",
+            seconds. Half of them stay with a node that is cut off. One more runs \
+            `lock -- COMMAND`, and kills or pauses it.",
     client: |client| Box::pin(work(client)),
     finish: None,
     check: checkers::check,

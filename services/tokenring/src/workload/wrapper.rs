@@ -8,7 +8,7 @@ use std::process::{Child, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use chassis::platform::shim::SHELL;
+use chassis::platform::shim::{HAS_ALARM, SHELL};
 use chassis::platform::{Signal, detach_from_terminal, send_signal};
 use fault_test::{Client, Failure};
 use rand::Rng as _;
@@ -19,19 +19,18 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{ROLE, WAIT, token_timeout};
 
+/// Whether the shell is not that of Windows, which also has no signals.
+const IS_POSIX: bool = matches!(SHELL.as_bytes(), b"/bin/sh");
 /// The shell that responds is a child of the command, and both ignore SIGTERM.
-const COMMAND: &[&str] = match cfg!(unix) {
+const COMMAND: &[&str] = match IS_POSIX {
     true => &[SHELL, "-c", "trap '' TERM; SHIM=$PPID $0; exit", SHELL],
     false => &[SHELL, "/D", "/Q", "/K"],
 };
-const QUESTION: &str = match cfg!(unix) {
-    true => "echo $ENSEMBLE_FENCE $SHIM\n",
-    false => "echo %ENSEMBLE_FENCE% 0\n",
-};
+const QUESTION: &str =
+    if IS_POSIX { "echo $ENSEMBLE_FENCE $SHIM\n" } else { "echo %ENSEMBLE_FENCE% 0\n" };
 const QUESTION_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy)]
-#[cfg_attr(windows, expect(dead_code, reason = "Windows has no signals"))]
 enum Target {
     Wrapper,
     Shim,
@@ -40,27 +39,20 @@ enum Target {
 /// The name of a fault, and its signals.
 type ProcessFault = (&'static str, &'static [(Target, Signal)]);
 
-/// The faults of successive commands. Without one, the command waits for a fault of its node.
-const FAULTS: &[Option<ProcessFault>] = &[
-    #[cfg(target_os = "linux")]
-    Some(("pause both", &[(Target::Wrapper, Signal::Stop), (Target::Shim, Signal::Stop)])),
-    None,
-    // The wrapper is paused first, so that neither can react to the death of the other.
-    #[cfg(unix)]
-    Some((
-        "kill both",
-        &[
-            (Target::Wrapper, Signal::Stop),
-            (Target::Shim, Signal::Kill),
-            (Target::Wrapper, Signal::Kill),
-        ],
-    )),
-    #[cfg(unix)]
-    Some(("kill the wrapper", &[(Target::Wrapper, Signal::Kill)])),
-    None,
-    #[cfg(unix)]
-    Some(("pause the wrapper", &[(Target::Wrapper, Signal::Stop)])),
-];
+/// Returns the fault of a command. Without one, the command waits for a fault of its node.
+fn process_fault(count: usize) -> Option<ProcessFault> {
+    use Signal::{Kill, Stop};
+    use Target::{Shim, Wrapper};
+    match count % 6 {
+        _ if !IS_POSIX => None,
+        0 if HAS_ALARM => Some(("pause both", &[(Wrapper, Stop), (Shim, Stop)])),
+        // The wrapper is paused first, so that neither can react to the death of the other.
+        2 => Some(("kill both", &[(Wrapper, Stop), (Shim, Kill), (Wrapper, Kill)])),
+        3 => Some(("kill the wrapper", &[(Wrapper, Kill)])),
+        5 => Some(("pause the wrapper", &[(Wrapper, Stop)])),
+        _ => None,
+    }
+}
 
 /// Runs one command after the other, with pauses in which the other clients get the lock.
 pub(super) async fn run_commands(mut client: Client) -> Result<(), Failure> {
@@ -68,7 +60,7 @@ pub(super) async fn run_commands(mut client: Client) -> Result<(), Failure> {
     let mut count = 0;
     while client.next().await || count == 0 {
         let node = nodes.choose(&mut client.random).expect("the ring has nodes");
-        let fault = FAULTS[count % FAULTS.len()];
+        let fault = process_fault(count);
         let input = json!({
             "command": true,
             "fault": fault.map(|(name, _)| name),
