@@ -29,8 +29,9 @@ const SENDERS: u64 = 6;
 const PAUSE_PERIOD_S: u64 = 6;
 /// The time for all members to converge after the faults.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the members are monitored at the end, when no fault excuses a death any more.
-const CALM_TIME: Duration = Duration::from_secs(4);
+/// How long the members are monitored at the end, when no fault excuses a death any more. In this
+/// time, each member probes each other one twice.
+const CALM_TIME: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The monitors of each run, between the end of its first client and its final operations. A watch
@@ -68,7 +69,8 @@ pub static WORKLOAD: Workload = Workload {
         ),
         (
             "gossip/no-false-deaths",
-            "A network fault or a pause of any member can cause a false death, until it rejoins",
+            "A network fault or a pause of 1 s at any member can cause a false death, until it \
+             rejoins",
         ),
         (
             "gossip/deaths-noticed",

@@ -13,6 +13,9 @@ const SECOND_US: u64 = 1_000_000;
 /// A fault or a stall may cause a death for this long after its end: for a probe, a suspicion, and
 /// its dissemination.
 const AFTERMATH_US: u64 = 3 * SECOND_US;
+/// A suspected member has this long to refute the suspicion. Stalls cause a death only if they add
+/// up to this time, and a shorter stall does not keep a member from noticing one.
+const SUSPICION_US: u64 = SECOND_US;
 /// A shorter outage may go unnoticed.
 const LONG_OUTAGE_US: u64 = 5 * SECOND_US;
 /// Long outages in a row go unnoticed for at most this long in total.
@@ -64,16 +67,20 @@ pub(super) fn still_down(history: &History) -> Option<Violation> {
     })
 }
 
-/// Whether a fault or a stall explains that one of these members declares the other one down.
+/// Whether a fault or long stalls explain that one of these members declares the other one down.
 fn has_cause(history: &History, stalls: &[Stall], members: [&str; 2], at_us: u64) -> bool {
     let is_recent = |from: u64, to: u64| from <= at_us && at_us <= to.saturating_add(AFTERMATH_US);
     let faults = history.faults.iter().filter(|it| is_recent(it.began_us, it.recovered_us));
     // A crash must not cause the death of another member, although it stalls its own member.
     let (kills, others): (Vec<_>, Vec<_>) = faults.partition(|it| it.kind.kills_process());
     let was_killed = |node: &str| kills.iter().any(|kill| hits(kill, node));
+    let mut stalled = BTreeMap::<_, u64>::new();
+    for (node, time) in stalls.iter().filter(|(_, time)| is_recent(time.start, time.end)) {
+        *stalled.entry(*node).or_default() += time.end - time.start;
+    }
     !others.is_empty()
         || members.into_iter().any(was_killed)
-        || stalls.iter().any(|(node, time)| is_recent(time.start, time.end) && !was_killed(node))
+        || stalled.iter().any(|(node, total_us)| SUSPICION_US <= *total_us && !was_killed(node))
 }
 
 fn check_no_false_deaths(history: &History, stalls: &[Stall]) -> CheckResult {
@@ -96,7 +103,8 @@ fn check_no_false_deaths(history: &History, stalls: &[Stall]) -> CheckResult {
 /// For how long the members of a fault were unreachable while all others were running.
 fn outage_us(fault: &Fault, stalls: &[Stall]) -> u64 {
     let mut stalled = BTreeMap::<_, u64>::new();
-    for (node, time) in stalls {
+    let is_long = |time: &Range<u64>| SUSPICION_US <= time.end - time.start;
+    for (node, time) in stalls.iter().filter(|(node, time)| hits(fault, node) || is_long(time)) {
         let overlap = time.end.min(fault.ended_us).saturating_sub(time.start.max(fault.began_us));
         *stalled.entry(*node).or_default() += overlap;
     }
@@ -193,6 +201,22 @@ mod tests {
         assert_eq!(verdicts(&history(&death(&["b"]), &[], &[(1, 2)])), [Verdict::Failed]);
         assert_eq!(verdicts(&history(&death(&["b", "c"]), &kill, &[]))[0], Verdict::Failed);
         assert_eq!(verdicts(&history(&death(&["b"])[..2], &kill, &[]))[0], Verdict::Failed);
+    }
+
+    #[test]
+    fn short_stalls_excuse_a_death_only_together_and_never_a_missed_outage() {
+        let shorten = |mut history: History| {
+            for stall in history.operations.iter_mut().filter(|it| it.name == "stall") {
+                stall.outcome = Outcome::Succeeded(json!({ "ms": 600 }));
+            }
+            verdicts(&history)
+        };
+        let death = [(0, &[][..]), (12, &["b"]), (14, &[])];
+        assert_eq!(shorten(history(&death, &[], &[(10, 11)])), [Verdict::Failed]);
+        assert_eq!(shorten(history(&death, &[], &[(9, 10), (10, 11)])), [Verdict::Passed]);
+        let stalls: Vec<_> = (1..13).map(|second| (second, second + 1)).collect();
+        let missed = history(&[(0, &[])], &[(FaultKind::Freeze, 1, 13)], &stalls);
+        assert_eq!(shorten(missed)[1], Verdict::Failed);
     }
 
     #[test]
