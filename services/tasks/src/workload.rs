@@ -27,6 +27,8 @@ const NAME_LABEL: &str = "name";
 const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1_000;
+/// The lease that the README promises without `TASKS_LEASE_MS`.
+const DEFAULT_LEASE_MS: u64 = 10_000;
 
 /// The fault test of the job runner.
 pub static WORKLOAD: Workload = Workload {
@@ -203,7 +205,9 @@ async fn read_all(client: Client) -> Result<(), Failure> {
         }
         responses.push(response);
     }
-    client.begin("list", ()).succeeded(json!({ "tasks": all.len() }));
+    let lease_ms = client.setting("TASKS_LEASE_MS").and_then(|it| it.parse().ok());
+    let list = json!({ "tasks": all.len(), "lease_ms": lease_ms.unwrap_or(DEFAULT_LEASE_MS) });
+    client.begin("list", ()).succeeded(list);
     for response in responses {
         client.begin("read", json!({ "id": response["id"] })).succeeded(response);
     }

@@ -2,18 +2,33 @@
 //! compare it with what the master reports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use fault_test::{CheckResult, History, Violation};
+use fault_test::{CheckResult, Fault, History, Operation, Violation};
 use serde_json::Value;
 
 /// A worker may lose its lease for this long after the system seems to have recovered.
 const RECOVERY_MARGIN_US: u64 = 1_000_000;
 /// An operation that takes this long shows that a process was starved.
 const SLOW_US: u64 = 900_000;
+/// The reasons with which the master reports that an attempt has lost its worker.
+const LOSSES: [&str; 4] = [
+    "its worker was lost",
+    "its worker lost the master",
+    "its worker stopped",
+    "its worker was stopped",
+];
 
 pub(super) fn check(history: &History) -> Vec<CheckResult> {
     let submissions = history.of("submit").map(|(index, it)| (name(&it.input), index)).collect();
-    let tasks = Tasks { history, submissions };
+    // A fault of any worker delays the tasks that clients wait for, but not their submission.
+    let is_slow = |it: &&Operation| {
+        it.ended_us - it.began_us >= SLOW_US && (it.name == "submit" || history.is_fault_free(it))
+    };
+    let slow = history.operations.iter().filter(is_slow).map(|it| it.began_us..it.ended_us);
+    let lease_ms = history.succeeded("list").find_map(|(_, _, list)| list["lease_ms"].as_u64());
+    let lease_us = 1_000 * lease_ms.unwrap_or(0);
+    let tasks = Tasks { history, submissions, slow: slow.collect(), lease_us };
     vec![
         tasks.check_ends_once(),
         tasks.check_really_ran(),
@@ -34,10 +49,25 @@ fn journal(task: &Value) -> impl Iterator<Item = (&str, u64)> {
     })
 }
 
+/// Returns how much of `window` is in at least one of these periods.
+fn covered_us(mut periods: Vec<Range<u64>>, window: Range<u64>) -> u64 {
+    periods.sort_by_key(|period| period.start);
+    let (mut covered_us, mut from) = (0, window.start);
+    for period in periods {
+        let end = period.end.min(window.end);
+        covered_us += end.saturating_sub(from.max(period.start));
+        from = from.max(end);
+    }
+    covered_us
+}
+
 struct Tasks<'a> {
     history: &'a History,
     /// The index of the operation that submitted each task, by name.
     submissions: BTreeMap<&'a str, usize>,
+    /// The times in which the machine was so busy that an operation was slow.
+    slow: Vec<Range<u64>>,
+    lease_us: u64,
 }
 
 impl Tasks<'_> {
@@ -143,31 +173,33 @@ impl Tasks<'_> {
         CheckResult::new("tasks/no-needless-retry", title, checked, repeated.or(printed_twice))
     }
 
-    /// Whether the master reports that an attempt has lost its worker, and there was a cause: a
-    /// fault of that worker or a master, or a machine so busy that an operation was slow.
+    /// Whether the master reports that an attempt has lost its worker, and there was a cause.
+    /// Either that worker was killed, or its heartbeats were disturbed for half a lease: by faults
+    /// of that worker or a master, or by a busy machine.
     fn was_lost(&self, task: &Value, attempt: &Value) -> bool {
         let Some(&submission) = self.submissions.get(name(task)) else { return false };
         let submission = &self.history.operations[submission];
+        // The attempt has ended between these two times.
         let after_us = 1_000 * attempt["after_ms"].as_u64().unwrap_or(0);
-        let (from, to) = (submission.began_us, submission.ended_us + after_us);
-        let overlaps = |began: u64, ended: u64| {
-            began <= to && from <= ended.saturating_add(RECOVERY_MARGIN_US)
+        let (earliest, latest) = (submission.began_us + after_us, submission.ended_us + after_us);
+        // A master waits for one and a half leases.
+        let recently = earliest.saturating_sub(2 * self.lease_us)..latest;
+        let from = recently.start.max(submission.began_us);
+        let meets_task = |period: &Range<u64>| {
+            period.start <= latest && from <= period.end.saturating_add(RECOVERY_MARGIN_US)
         };
         let worker = attempt["worker"].as_str().unwrap_or_default();
-        let faults = self.history.faults.iter().filter(|it| overlaps(it.began_us, it.recovered_us));
-        let mut faulty = faults.flat_map(|fault| &fault.nodes);
-        let mut slow =
-            self.history.operations.iter().filter(|it| it.ended_us - it.began_us >= SLOW_US);
-        let reason = attempt["reason"].as_str().unwrap_or_default();
-        [
-            "its worker was lost",
-            "its worker lost the master",
-            "its worker stopped",
-            "its worker was stopped",
-        ]
-        .contains(&reason)
-            && (faulty.any(|node| node.ends_with(worker) || node.contains("master"))
-                || slow.any(|it| overlaps(it.began_us, it.ended_us)))
+        let hits_worker = |fault: &Fault| fault.nodes.iter().any(|node| node.ends_with(worker));
+        let hits_master = |fault: &Fault| fault.nodes.iter().any(|node| node.contains("master"));
+        let period = |fault: &Fault| fault.began_us..fault.recovered_us;
+        let faults = || self.history.faults.iter();
+        let was_killed = faults()
+            .any(|it| it.kind.kills_process() && hits_worker(it) && meets_task(&period(it)));
+        let faulty = faults().filter(|it| hits_worker(it) || hits_master(it)).map(period);
+        let disturbances: Vec<_> = faulty.chain(self.slow.iter().cloned()).collect();
+        let was_disturbed = disturbances.iter().any(meets_task)
+            && covered_us(disturbances, recently) >= self.lease_us / 2;
+        LOSSES.iter().any(|loss| attempt["reason"] == *loss) && (was_killed || was_disturbed)
     }
 
     fn check_no_overlap(&self) -> CheckResult {
@@ -189,7 +221,7 @@ impl Tasks<'_> {
 
 #[cfg(test)]
 mod tests {
-    use fault_test::{Fault, FaultKind, Operation, Outcome, Verdict};
+    use fault_test::{FaultKind, Outcome, Verdict};
     use serde_json::json;
 
     use super::*;
@@ -255,6 +287,40 @@ mod tests {
         ] {
             let reasons = reasons(&history(&changes));
             assert!(reasons.contains(expected), "{changes}: {reasons}");
+        }
+    }
+
+    #[test]
+    fn lost_worker_needs_a_recent_kill_or_a_disturbance_of_half_a_lease() {
+        let (kill, freeze) = (FaultKind::Kill, FaultKind::Freeze);
+        for (kind, node, seconds, slow, is_explained) in [
+            (kill, "tasks-worker-1", 38..39, "", true),
+            (kill, "tasks-worker-1", 8..9, "", false),
+            (kill, "tasks-master", 38..39, "", false),
+            (freeze, "tasks-master", 30..39, "", true),
+            (freeze, "tasks-master", 1..15, "", false),
+            (freeze, "tasks-worker-1", 37..39, "", false),
+            (freeze, "tasks-worker-2", 30..39, "wait", false),
+            (freeze, "tasks-worker-2", 30..39, "submit", true),
+            (freeze, "tasks-worker-2", 1..2, "wait", true),
+        ] {
+            let lost = json!({ "attempt": 1, "worker": "worker-1", "reason": LOSSES[0],
+                               "after_ms": 40_000 });
+            let mut history = history(&json!({ "earlier": [lost] }));
+            history.operations[3].outcome = Outcome::Succeeded(json!({ "lease_ms": 10_000 }));
+            let fault = &mut history.faults[0];
+            (fault.kind, fault.nodes) = (kind, vec![node.to_owned()]);
+            fault.began_us = seconds.start * 1_000_000;
+            fault.recovered_us = seconds.end * 1_000_000;
+            history.operations.extend((!slow.is_empty()).then(|| Operation {
+                client: 1,
+                name: slow,
+                input: Value::Null,
+                began_us: 30_000_000,
+                ended_us: 39_000_000,
+                outcome: Outcome::Unknown(String::new()),
+            }));
+            assert_eq!(reasons(&history).is_empty(), is_explained, "{kind:?} {node} {seconds:?}");
         }
     }
 
