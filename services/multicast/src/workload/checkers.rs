@@ -3,11 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fault_test::{CheckResult, History, Operation, Violation};
+use fault_test::{CheckResult, Fault, FaultKind, History, Operation, Violation};
 use serde_json::Value;
+
+use super::FAILOVER;
 
 /// A node that rejoins receives at least this many of the short texts of the test.
 const TRANSFERRED_TEXTS: usize = 4_000;
+const SECOND_US: u64 = 1_000_000;
+/// The time for a view change, and for a client to find a member, with a margin for a busy machine.
+const OUTAGE_LIMIT_US: u64 = 10 * SECOND_US;
 
 /// The texts of one watch between two gaps, each with the index of its operation.
 struct Sequence<'a> {
@@ -23,6 +28,7 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
         check_total_order(&sequences),
         check_fifo_order(&sequences),
         check_integrity(&sequences, &sends),
+        check_availability(history),
         check_progress(history),
     ]
 }
@@ -153,6 +159,37 @@ fn check_integrity(sequences: &[Sequence], sends: &BTreeMap<&str, usize>) -> Che
     CheckResult::new("multicast/integrity", title, count_texts(sequences), violation)
 }
 
+/// Checks that no client fails for long while a majority of the nodes has no fault.
+fn check_availability(history: &History) -> CheckResult {
+    let nodes = history.of("close").filter(|(_, it)| field(it, "node") != FAILOVER).count();
+    let is_severe = |fault: &&Fault| {
+        let overlaps = |it: &&Fault| it.began_us <= fault.ended_us && fault.began_us <= it.ended_us;
+        matches!(fault.kind, FaultKind::Bridge | FaultKind::Delay | FaultKind::Loss)
+            || nodes <= 2 * fault.nodes.len()
+            || history.faults.iter().filter(overlaps).count() > 1
+    };
+    let faults = history.faults.iter().filter(is_severe).cloned().collect();
+    let severe = History { operations: Vec::new(), faults };
+    // For each client, the first of the sends that have failed in a row.
+    let (mut failures, mut checked, mut violation) = (BTreeMap::new(), 0, None);
+    for (index, send) in history.of("send") {
+        let is_due = severe.is_fault_free(send);
+        checked += usize::from(is_due);
+        if !is_due || send.response().is_some() {
+            failures.remove(&send.client);
+            continue;
+        }
+        let (first, since_us) = *failures.entry(send.client).or_insert((index, send.began_us));
+        if OUTAGE_LIMIT_US <= send.began_us - since_us {
+            let (client, seconds) = (send.client, OUTAGE_LIMIT_US / SECOND_US);
+            let reason = format!("no text of client {client} was acknowledged for {seconds} s");
+            violation.get_or_insert(Violation { reason, operations: vec![first, index] });
+        }
+    }
+    let title = "The majority accepts messages while a minority is down or cut off, even one way";
+    CheckResult::new("multicast/availability", title, checked, violation)
+}
+
 /// Checks the final texts, each of which was sent to one node.
 fn check_progress(history: &History) -> CheckResult {
     let sends: Vec<_> = history.of("send").filter(|(_, it)| it.input["node"].is_string()).collect();
@@ -228,6 +265,35 @@ mod tests {
         let mut stuck = history([all, all]);
         stuck.operations[0].outcome = Outcome::Unknown(String::new());
         assert_eq!(reasons(&stuck), "a acknowledges no text after the faults");
+    }
+
+    #[test]
+    fn long_outage_of_a_client_needs_a_fault_of_half_of_the_nodes() {
+        for (faulty, outage_s, verdict) in
+            [(1, 3, Verdict::Passed), (1, 12, Verdict::Failed), (2, 12, Verdict::Passed)]
+        {
+            let send = |second: u64| {
+                let mut send = operation("send", json!({}), json!("delivered"));
+                (send.began_us, send.ended_us) = (second * SECOND_US, second * SECOND_US);
+                if (2..2 + outage_s).contains(&second) {
+                    send.outcome = Outcome::Unknown(String::new());
+                }
+                send
+            };
+            let closes = vec![operation("close", json!({}), Value::Null); 3];
+            let fault = Fault {
+                kind: FaultKind::OneWayPartition,
+                nodes: vec![String::new(); faulty],
+                description: String::new(),
+                began_us: SECOND_US,
+                ended_us: 15 * SECOND_US,
+                recovered_us: 15 * SECOND_US,
+                problem: None,
+            };
+            let operations = (0..20).map(send).chain(closes).collect();
+            let result = check_availability(&History { operations, faults: vec![fault] });
+            assert_eq!(result.verdict(), verdict, "{faulty} {outage_s}");
+        }
     }
 
     #[test]
