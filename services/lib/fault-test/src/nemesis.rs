@@ -123,9 +123,8 @@ impl Nemesis<'_> {
             FaultKind::Kill | FaultKind::Wipe | FaultKind::Freeze => {
                 self.schedule.group_size((self.config.max_faulty)(count))
             }
-            FaultKind::OneWayPartition if self.config.fails_over => {
-                self.schedule.group_size((self.config.max_faulty)(count))
-            }
+            // Guarantees of progress apply to the others while one node is faulty.
+            FaultKind::OneWayPartition if self.schedule.is_first_round() => 1,
             FaultKind::Partition | FaultKind::OneWayPartition => {
                 self.schedule.group_size(count / 2)
             }

@@ -96,6 +96,10 @@ impl Schedule {
         order
     }
 
+    pub(crate) fn is_first_round(&self) -> bool {
+        self.rounds == 1
+    }
+
     /// Draws the size of a group of 1 to `max` nodes. The largest size is the most frequent.
     pub(crate) fn group_size(&mut self, max: usize) -> usize {
         let max = max.max(1);
