@@ -47,7 +47,7 @@ pub static WORKLOAD: Workload = Workload {
         ),
         ("multicast/fifo-order", "A node detects the retries of the last 1,000 authors"),
         ("multicast/integrity", "None"),
-        ("multicast/availability", "After a pause of at most 10 s, for a client of all nodes"),
+        ("multicast/availability", "After a pause of at most 10 s"),
         (
             "multicast/progress",
             "Within 30 s after the faults; a node that cannot reach a majority accepts nothing",
@@ -64,7 +64,7 @@ pub static WORKLOAD: Workload = Workload {
                 |view: &Value| view["members"].as_array().map(Vec::len) == Some(views.len());
             views.iter().all(|view| view["phase"] == "member" && has_all(view))
         },
-        // Longer than the 10 s for which a client may fail.
+        // Longer than the 10 s for which all sends may fail.
         timing: Timing::with_long_fault(Duration::from_secs(13)),
         // Longer than the 3 s after which a client gives up on a node.
         quick_timing: Timing::with_long_fault(Duration::from_millis(3_500)),

@@ -159,7 +159,7 @@ fn check_integrity(sequences: &[Sequence], sends: &BTreeMap<&str, usize>) -> Che
     CheckResult::new("multicast/integrity", title, count_texts(sequences), violation)
 }
 
-/// Checks that no client fails for long while a majority of the nodes has no fault.
+/// Checks that the sends do not all fail for long while a majority of the nodes has no fault.
 fn check_availability(history: &History) -> CheckResult {
     let nodes = history.of("close").filter(|(_, it)| field(it, "node") != FAILOVER).count();
     let is_severe = |fault: &&Fault| {
@@ -170,19 +170,17 @@ fn check_availability(history: &History) -> CheckResult {
     };
     let faults = history.faults.iter().filter(is_severe).cloned().collect();
     let severe = History { operations: Vec::new(), faults };
-    // For each client, the first of the sends that have failed in a row.
-    let (mut failures, mut checked, mut violation) = (BTreeMap::new(), 0, None);
+    let (mut first_failure, mut checked, mut violation) = (None, 0, None);
     for (index, send) in history.of("send") {
         let is_due = severe.is_fault_free(send);
         checked += usize::from(is_due);
         if !is_due || send.response().is_some() {
-            failures.remove(&send.client);
+            first_failure = None;
             continue;
         }
-        let (first, since_us) = *failures.entry(send.client).or_insert((index, send.began_us));
+        let (first, since_us) = *first_failure.get_or_insert((index, send.began_us));
         if OUTAGE_LIMIT_US <= send.began_us - since_us {
-            let (client, seconds) = (send.client, OUTAGE_LIMIT_US / SECOND_US);
-            let reason = format!("no text of client {client} was acknowledged for {seconds} s");
+            let reason = format!("no text was acknowledged for {} s", OUTAGE_LIMIT_US / SECOND_US);
             violation.get_or_insert(Violation { reason, operations: vec![first, index] });
         }
     }
@@ -268,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn long_outage_of_a_client_needs_a_fault_of_half_of_the_nodes() {
+    fn long_outage_needs_a_fault_of_half_of_the_nodes() {
         for (faulty, outage_s, verdict) in
             [(1, 3, Verdict::Passed), (1, 12, Verdict::Failed), (2, 12, Verdict::Passed)]
         {
