@@ -68,7 +68,7 @@ pub(super) fn still_down(history: &History) -> Option<Violation> {
 }
 
 /// Whether a fault or long stalls explain that one of these members declares the other one down.
-fn has_cause(history: &History, stalls: &[Stall], members: [&str; 2], at_us: u64) -> bool {
+fn has_cause(history: &History, stalls: &[Stall], members: &[&str], at_us: u64) -> bool {
     let is_recent = |from: u64, to: u64| from <= at_us && at_us <= to.saturating_add(AFTERMATH_US);
     let faults = history.faults.iter().filter(|it| is_recent(it.began_us, it.recovered_us));
     // A crash must not cause the death of another member, although it stalls its own member.
@@ -79,7 +79,7 @@ fn has_cause(history: &History, stalls: &[Stall], members: [&str; 2], at_us: u64
         *stalled.entry(*node).or_default() += time.end - time.start;
     }
     !others.is_empty()
-        || members.into_iter().any(was_killed)
+        || members.iter().any(|member| was_killed(member))
         || stalled.iter().any(|(node, total_us)| SUSPICION_US <= *total_us && !was_killed(node))
 }
 
@@ -90,14 +90,20 @@ fn check_no_false_deaths(history: &History, stalls: &[Stall]) -> CheckResult {
         let before = known.insert(observer, now.clone())?;
         let mut new = now.difference(&before);
         let member =
-            new.find(|it| !has_cause(history, stalls, [observer, it], operation.began_us))?;
+            new.find(|it| !has_cause(history, stalls, &[observer, it], operation.began_us))?;
         let reason = format!("{observer} declares {member} down, without a fault or a stall");
         Some(Violation { reason, operations: vec![index] })
     });
     let (checked, violation) =
         (history.of("members").count(), false_death.or_else(|| still_down(history)));
     let title = "A healthy member is not declared down, and a member that returns is up again";
-    CheckResult::new("gossip/no-false-deaths", title, checked, violation)
+    let result = CheckResult::new("gossip/no-false-deaths", title, checked, violation);
+    let end_us = history.operations.last().map_or(0, |last| last.began_us);
+    let mut seconds = (AFTERMATH_US..end_us).step_by(SECOND_US as usize);
+    match seconds.all(|at_us| has_cause(history, stalls, &[], at_us)) {
+        true => result.inconclusive("the members stalled all the time; use a less busy machine"),
+        false => result,
+    }
 }
 
 /// For how long the members of a fault were unreachable while all others were running.
@@ -199,6 +205,7 @@ mod tests {
         assert_eq!(verdicts(&history(&death(&["b"]), &kill, &[])), [Verdict::Passed; 2]);
         assert_eq!(verdicts(&history(&death(&["b"]), &[], &[(9, 10)])), [Verdict::Passed]);
         assert_eq!(verdicts(&history(&death(&["b"]), &[], &[(1, 2)])), [Verdict::Failed]);
+        assert_eq!(verdicts(&history(&death(&["b"]), &[], &[(1, 14)])), [Verdict::Inconclusive]);
         assert_eq!(verdicts(&history(&death(&["b", "c"]), &kill, &[]))[0], Verdict::Failed);
         assert_eq!(verdicts(&history(&death(&["b"])[..2], &kill, &[]))[0], Verdict::Failed);
     }
