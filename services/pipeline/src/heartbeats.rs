@@ -6,7 +6,7 @@ use std::time::Duration;
 use chassis::client::CallError;
 use chassis::telemetry::Span;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
 
 use crate::Member;
@@ -49,10 +49,11 @@ async fn send(
     registration: &mut Option<Registration>,
     epoch: watch::Sender<u64>,
 ) -> Infallible {
-    let interval = Duration::from_millis(member.ttl_ms.into()) / 3;
-    let mut interval = tokio::time::interval(interval.min(MAX_INTERVAL));
+    let ttl = Duration::from_millis(member.ttl_ms.into());
+    let mut interval = tokio::time::interval((ttl / 3).min(MAX_INTERVAL));
     loop {
         interval.tick().await;
+        let sent = Instant::now();
         let response = match registration {
             None => registry.register(member).await,
             Some(Registration { number, .. }) => registry.renew(&member.id, *number).await,
@@ -67,6 +68,10 @@ async fn send(
                 if let CallError::Rejected(_) = error {
                     *registration = None;
                     epoch.send_replace(0);
+                } else if member.role == "master" {
+                    // Perhaps only the response was lost. A master that cannot receive lets its
+                    // registration expire, because it would otherwise stay active and do nothing.
+                    sleep_until(sent + ttl * 3 / 2).await;
                 }
             }
         }
