@@ -168,6 +168,8 @@ export function widthOf(target) {
 const PATHS = {
   pause: "M6 4h4v16H6zM14 4h4v16h-4z",
   play: "M7 4l13 8-13 8z",
+  previous: "M5 5h2.5v14H5zM20 5v14L9 12z",
+  next: "M19 5h-2.5v14H19zM4 5v14l11-7z",
   partition: "M4 4l16 16M20 4L4 20",
   delay: "M12 7v6l4 2M12 3a9 9 0 1 0 .01 0",
   drop: "M4 12h3m3 0h2m3 0h1m3 0h1M9 6l6 12",
@@ -179,7 +181,7 @@ const PATHS = {
   save: "M12 4v11m-5-5l5 5 5-5M5 20h14",
   open: "M12 20V8m-5 5l5-5 5 5M5 4h14",
 };
-const SOLID = new Set(["pause", "play", "crown"]);
+const SOLID = new Set(["pause", "play", "previous", "next", "crown"]);
 
 /** A 24-unit icon in the colour of the surrounding text. */
 export function icon(name, size = "1em") {

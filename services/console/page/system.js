@@ -19,6 +19,11 @@ export class SystemView {
     this.app = app;
     this.system = system;
     this.about = element("p.lead");
+    this.simulator = element(
+      "a.button#simulate",
+      { href: `/simulate/${system}`, hidden: true },
+      "Step through it in the simulator",
+    );
     this.drawn = element("div.stack");
     this.commands = element("div");
     this.table = new Table(app);
@@ -32,7 +37,12 @@ export class SystemView {
       element("div.halves", this.commands, this.guarantees.element),
       this.feed.element,
     );
-    this.element = page(truncate(title(system), 60), this.about, this.empty, this.content);
+    this.element = page(
+      truncate(title(system), 60),
+      element("div.row.between", this.about, this.simulator),
+      this.empty,
+      this.content,
+    );
     this.load();
   }
 
@@ -53,6 +63,7 @@ export class SystemView {
       return;
     }
     setText(this.about, text(record(definition).about));
+    this.simulator.hidden = definition.has_simulation !== true;
     const commands = list(record(definition).commands);
     if (commands.length > 0) {
       this.form = new Commands(this.app, this.system, commands, list(definition.examples));

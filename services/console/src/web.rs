@@ -3,6 +3,7 @@
 mod page;
 mod run;
 mod session;
+pub(crate) mod simulator;
 mod stream;
 mod traces;
 
@@ -136,6 +137,7 @@ impl Console {
 
 /// All routes. Those of the page itself and of the login work without a token.
 pub(crate) fn pages(console: &Console) -> Router {
+    let has_token = console.0.session.has_token();
     let guarded = Router::new()
         .route("/events", get(stream::events))
         .route("/history", get(history))
@@ -146,6 +148,7 @@ pub(crate) fn pages(console: &Console) -> Router {
         .route("/traces", get(traces::list))
         .route("/traces/{id}", get(traces::get))
         .route("/traces.otlp", get(traces::download))
+        .merge(simulator::routes())
         .route_layer(middleware::from_fn_with_state(console.clone(), session::require_session));
     Router::new()
         .merge(page::files())
@@ -153,7 +156,7 @@ pub(crate) fn pages(console: &Console) -> Router {
         .route("/login", post(session::login).layer(DefaultBodyLimit::max(LOGIN_LIMIT)))
         .merge(guarded)
         .layer(DefaultBodyLimit::max(BODY_LIMIT))
-        .layer(middleware::from_fn_with_state(console.clone(), session::reject_cross_site))
+        .layer(middleware::from_fn_with_state(has_token, session::reject_cross_site))
         .layer(middleware::map_response(page::add_security_headers))
         .with_state(console.clone())
 }

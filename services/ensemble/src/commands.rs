@@ -10,6 +10,7 @@ mod logs;
 mod ps;
 mod role;
 mod services;
+mod simulate;
 mod system;
 mod up;
 
@@ -51,6 +52,7 @@ const EXAMPLES: &str = "Examples:
   ensemble up raft             start the replicated store as well
   ensemble kill raft-1         see how the other nodes continue
   ensemble test raft           check its guarantees under faults
+  ensemble simulate raft       step through its algorithm in a web page
   ensemble down                stop everything";
 
 const TEST_EXAMPLES: &str = "Examples:
@@ -97,6 +99,7 @@ enum Command {
     /// was checked, and every chosen kind of fault took effect.
     #[command(after_help = TEST_EXAMPLES)]
     Test(fault_test::Arguments),
+    Simulate(simulate::Arguments),
     Certs(certs::Arguments),
     Role(role::Arguments),
     Completions(completions::Arguments),
@@ -148,7 +151,8 @@ impl Context {
 impl Cli {
     pub(crate) fn run(self) -> Result<ExitCode> {
         if self.file.is_some()
-            && let Some(Command::Role(_) | Command::Completions(_)) = self.command
+            && let Some(Command::Role(_) | Command::Simulate(_) | Command::Completions(_)) =
+                self.command
         {
             let reason = "this command reads no compose file: remove --file";
             Self::command().error(ErrorKind::ArgumentConflict, reason).exit();
@@ -184,6 +188,7 @@ impl Cli {
                 Some(Command::Health(arguments)) => health::run(&arguments, &context).await,
                 Some(Command::Certs(arguments)) => certs::run(&arguments, &context),
                 Some(Command::Test(arguments)) => fault_test::run(arguments, &context).await,
+                Some(Command::Simulate(arguments)) => simulate::run(&arguments).await,
                 Some(Command::Role(arguments)) => role::run(arguments),
                 Some(Command::Completions(arguments)) => completions::run(&arguments),
                 Some(Command::System(system)) => system.run(&context).await,

@@ -1,149 +1,104 @@
-// Draws the logs of Raft's nodes as blocks, aligned by index: applied, committed, appended, in a
-// snapshot, or missing.
+// Draws the logs of Raft's nodes as in the paper: aligned by index, with the term and the command
+// of each entry. Also each node's commit index, and the leader's match and next index for it.
 
-import { element, setText, set, svg, unit, widthOf } from "/page/dom.js";
+import { cell, columns, entryAt, termColour, viewOf } from "./terms.js";
+import { element, set, svg, unit, widthOf } from "/page/dom.js";
 import { count, truncate } from "/page/format.js";
-import { cell, columns, viewOf } from "./terms.js";
-import { clamp } from "/page/values.js";
+import { clamp, number, text } from "/page/values.js";
 
+/** A view has this many entries. */
+const COLUMNS_LIMIT = 12;
 const DESCRIPTIONS = {
-  applied: "applied",
-  committed: "committed, not applied yet",
-  appended: "in the log, not committed",
+  committed: "committed",
+  appended: "not committed",
   snapshot: "in the snapshot",
   absent: "not in the log",
 };
 
 export class Log {
-  constructor(app) {
-    this.app = app;
-    this.picture = svg("svg.picture.log#raft-log", {
-      role: "img",
-      "aria-label": "Logs by node and index",
-    });
+  constructor() {
+    const name = { role: "img", "aria-label": "Logs by node and index" };
+    this.picture = svg("svg.picture.log#raft-log", name);
     this.element = element("div.frame", this.picture);
-    this.rows = [];
-    // Tooltips are created on hover, because a thousand blocks change often.
-    this.picture.addEventListener("pointerover", (event) => this.showTooltip(event.target));
   }
 
   update(nodes, leader) {
-    const width = widthOf(this.element);
-    if (width === 0) return;
-    const size = unit();
-    const step = size * 1.35;
-    const longest = Math.max(...nodes.map((each) => [...each.name].length));
-    const left = size * (1.1 + 0.58 * Math.min(longest, width < size * 30 ? 4 : 7));
-    const summaryWidth = size * 4.7;
-    const fit = clamp(Math.floor((width - left - summaryWidth - size * 3.7) / step), 4, 60);
-    const views = nodes.map(viewOf);
-    const window = columns(views, fit);
-    const rowHeight = size * 2;
-    const key = `${width} ${size} ${nodes.map((each) => each.key).join()}`;
-    if (key !== this.layoutKey) {
-      this.layoutKey = key;
-      this.build(nodes, { width, size, step, left, summaryWidth, fit, rowHeight });
-    }
-    this.heads.forEach((head, at) =>
-      setText(head, (window.from + at) % 5 === 0 ? count(window.from + at) : ""),
-    );
-    nodes.forEach((node, at) => {
-      const row = this.rows[at];
-      const isLeader = node === leader;
-      if (row.node === node && row.from === window.from && row.isLeader === isLeader) return;
-      Object.assign(row, { node, from: window.from, isLeader });
-      const view = views[at];
-      set(row.name, {
-        class: isLeader ? "log-name leads" : "log-name",
-        "data-health": node.health,
-      });
-      setText(row.name, truncate(node.name, width < size * 30 ? 4 : 7));
-      setText(row.end, view.seen ? count(view.last) : "–");
-      const [kind, label, title] = summarizeEarlier(view, Math.min(window.from - 1, view.last));
-      set(row.early, { class: `cell ${kind}` });
-      setText(row.earlyText, label);
-      setText(row.earlyTitle, title);
-      row.cells.forEach((rect, column) => {
-        const index = window.from + column;
-        const state = view.seen && index <= window.to ? cell(view, index) : "absent";
-        if (row.states[column] === state) return;
-        row.states[column] = state;
-        rect.setAttribute("class", `cell ${state}`);
-      });
-    });
-  }
-
-  showTooltip(rect) {
-    for (const row of this.rows) {
-      const column = row.cells.indexOf(rect);
-      if (column < 0) continue;
-      setText(
-        rect.firstChild,
-        `${row.node.name}: entry ${row.from + column} is ${DESCRIPTIONS[row.states[column]]}`,
-      );
-    }
-  }
-
-  build(nodes, { width, size, step, left, summaryWidth, fit, rowHeight }) {
-    const top = size * 1.6;
-    const height = top + nodes.length * rowHeight + size * 0.4;
+    const [width, rem] = [widthOf(this.element), unit()];
+    const inputs = [width, rem, leader, ...nodes];
+    const isSame =
+      inputs.length === this.inputs?.length && inputs.every((it, at) => it === this.inputs[at]);
+    if (width === 0 || isSame) return;
+    this.inputs = inputs;
+    const longest = Math.max(...nodes.map((node) => [...node.name].length));
+    const left = rem * (0.9 + 0.58 * Math.min(longest, 7));
+    const numbers = rem * (width < rem * 30 ? 0 : 9.6);
+    const fit = clamp(Math.floor((width - left - numbers) / (rem * 3.1)), 3, COLUMNS_LIMIT);
+    const step = (width - left - numbers) / fit;
+    const rowHeight = rem * (nodes.length > 6 ? 1.75 : 2.3);
+    const { from } = columns(nodes.map(viewOf), fit);
+    const indexes = Array.from({ length: fit }, (_, at) => from + at);
+    const layout = { rem, left, step, rowHeight, indexes, numbers, width };
+    const head = (x, label) =>
+      svg("text.log-head", { x, y: rem * 0.8, "text-anchor": "middle" }, label);
+    const height = rem * 1.2 + nodes.length * rowHeight;
     set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
-    const start = left + summaryWidth + size * 0.5;
-    this.heads = Array.from({ length: fit }, (_, at) =>
-      svg("text.log-head", {
-        x: start + at * step + step / 2,
-        y: size,
-        "text-anchor": "middle",
-      }),
+    this.picture.replaceChildren(
+      ...indexes.map((index, at) => head(left + (at + 0.5) * step, count(index))),
+      ...(numbers > 0 ? ["commit", "match", "next"] : []).map((name, at) =>
+        head(numberX(layout, at), name),
+      ),
+      ...nodes.map((node, at) => drawRow(node, leader, rem * 1.2 + at * rowHeight, layout)),
     );
-    this.rows = nodes.map((node, at) => {
-      const y = top + at * rowHeight;
-      const cellHeight = rowHeight - size * 0.5;
-      const middle = y + cellHeight / 2;
-      const row = {
-        name: svg("text.log-name", { x: 0, y: middle, dy: "0.35em" }),
-        early: svg("rect", { x: left, y, width: summaryWidth, height: cellHeight, rx: 3 }),
-        earlyText: svg("text.log-early", {
-          x: left + summaryWidth / 2,
-          y: middle,
-          dy: "0.35em",
-          "text-anchor": "middle",
-        }),
-        earlyTitle: svg("title"),
-        end: svg("text.log-head", {
-          x: start + fit * step + size * 0.4,
-          y: middle,
-          dy: "0.35em",
-        }),
-        states: [],
-        cells: Array.from({ length: fit }, (_, column) =>
-          svg(
-            "rect",
-            { x: start + column * step, y, width: step - 3, height: cellHeight, rx: 3 },
-            svg("title"),
-          ),
-        ),
-      };
-      row.early.append(row.earlyTitle);
-      const { name, early, earlyText, cells, end } = row;
-      row.group = svg("g", { "data-log": node.key }, name, early, earlyText, cells, end);
-      return row;
-    });
-    this.picture.replaceChildren(svg("g", this.heads), ...this.rows.map((row) => row.group));
   }
 }
 
-/** How to draw the entries before the first column: the kind, the label and the tooltip. */
-function summarizeEarlier(view, last) {
-  const [kind, label, title] =
-    view.snapshot > 0
-      ? [
-          "snapshot",
-          `snap ${truncate(String(view.snapshot), 6)}`,
-          `the snapshot holds 1 to ${view.snapshot}; the log begins at ${view.first}`,
-        ]
-      : ["applied", `1–${truncate(String(last), 6)}`, `entries up to ${last}`];
-  return last < 1 || !view.seen ? ["absent", "", title] : [kind, label, title];
+const numberX = ({ width, numbers }, column) => width - numbers + ((column + 0.55) * numbers) / 3;
+
+function drawRow(node, leader, y, layout) {
+  const view = viewOf(node);
+  const progress =
+    leader && node !== leader && viewOf(leader).members.find((it) => text(it.id) === view.id);
+  const values = [view.commit, progress?.matched, progress?.next].map((it) => number(it, null));
+  const middle = (layout.rowHeight - 4) / 2;
+  const name = {
+    class: node === leader ? "log-name leads" : "log-name",
+    "data-health": node.health,
+  };
+  return svg(
+    "g",
+    { "data-log": node.key, "data-health": node.health, transform: `translate(0 ${y})` },
+    svg("text", { ...name, y: middle, dy: "0.35em" }, truncate(node.name, 7)),
+    layout.indexes.map((index, at) =>
+      drawCell(node, index, layout.left + at * layout.step, layout),
+    ),
+    (layout.numbers > 0 && view.seen ? values : []).map((value, at) =>
+      svg(
+        "text.log-number",
+        { x: numberX(layout, at), y: middle, dy: "0.35em" },
+        value === null ? "" : count(value),
+      ),
+    ),
+  );
+}
+
+function drawCell(node, index, x, { step, rowHeight, rem }) {
+  const view = viewOf(node);
+  const [state, entry] = [view.seen ? cell(view, index) : "absent", entryAt(view, index)];
+  const [width, height] = [step - 3, rowHeight - 4];
+  const content = entry ? ` (term ${entry.term}, ${entry.command})` : "";
+  const line = (kind, y, label) =>
+    svg(`text.${kind}`, { x: x + width / 2, y: height * y, dy: "0.35em" }, label);
+  return svg(
+    "g",
+    {
+      class: `entry ${state}`,
+      style: entry && { "--colour": `var(--s${termColour(entry.term)})` },
+    },
+    svg("title", `${node.name}: entry ${index}${content} is ${DESCRIPTIONS[state]}`),
+    svg("rect", { x, width, height, rx: 3 }),
+    entry && line("entry-term", 0.28, `t${truncate(String(entry.term), 5)}`),
+    entry && line("entry-command", 0.72, truncate(entry.command, Math.floor(width / (rem * 0.38)))),
+  );
 }
 
 /** A legend of these items: [words, attributes of the swatch]. */
@@ -159,5 +114,5 @@ export const logLegend = () =>
     "Legend of the logs",
     Object.entries(DESCRIPTIONS)
       .filter(([kind]) => kind !== "absent")
-      .map(([kind, words]) => [words, { class: `swatch block ${kind}` }]),
+      .map(([kind, words]) => [words, { class: `swatch block entry ${kind}` }]),
   );

@@ -65,7 +65,7 @@ export class Drawing {
       (circle, item) => arc(circle, item),
     );
     walk(this.picture, () => [...this.keyed.elements.values()]);
-    this.log = new Log(app);
+    this.log = new Log();
     this.timeline = new Timeline(app);
     this.facts = element("p.soft.numbers#raft-facts");
     this.element = element(

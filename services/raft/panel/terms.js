@@ -28,6 +28,10 @@ function read(node) {
     vote: text(view.vote) || null,
     first: number(view.first, 1),
     last: number(view.last),
+    tail: list(view.tail).map((it) => ({
+      term: number(record(it).term),
+      command: text(record(it).command),
+    })),
     commit: number(view.commit),
     applied: number(view.applied),
     snapshot: number(view.snapshot),
@@ -137,9 +141,16 @@ export function inferMessages(before, after) {
 export function cell(view, index) {
   if (index <= view.snapshot && index < view.first) return "snapshot";
   if (index > view.last || index < 1) return "absent";
-  if (index <= view.applied) return "applied";
   return index <= view.commit ? "committed" : "appended";
 }
+
+/** The term and the command of an entry, or null if the view does not have it. */
+export const entryAt = (view, index) =>
+  view.tail[view.tail.length - 1 - (view.last - index)] ?? null;
+
+/** The colour of a term, 0 to 7. Term 0 is grey. */
+export const termColour = (term) =>
+  term === 0 ? 6 : [0, 3, 4, 2, 1, 5, 7][(Math.abs(Math.trunc(term)) + 6) % 7];
 
 /** The columns of the log blocks: the newest indices that fit. */
 export function columns(views, fit) {

@@ -14,6 +14,7 @@
 //! | `commands.rs` | `ensemble raft …`, which is also the form in the console |
 //! | `checks.rs` | the guarantees, checked by the console on the views of the nodes |
 //! | `workload.rs` | what `ensemble test raft` does, and the bugs that it can inject |
+//! | `simulation.rs`, `lessons/` | `ensemble simulate raft`: sentences, invariants and lessons |
 //! | `panel/` | its page in the console |
 
 mod checks;
@@ -22,6 +23,7 @@ mod commands;
 mod config;
 mod role;
 mod service;
+mod simulation;
 pub mod storage;
 mod wire;
 mod workload;
@@ -31,6 +33,7 @@ use command::Panel;
 use self::checks::RaftChecks;
 pub use self::commands::COMMANDS;
 pub use self::role::{NODE, ROLES};
+pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
 /// The page in the console.
@@ -41,6 +44,7 @@ pub static PANEL: Panel = Panel {
     scripts: &[
         ("raft.js", include_str!("../panel/raft.js")),
         ("log.js", include_str!("../panel/log.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
         ("timeline.js", include_str!("../panel/timeline.js")),
         ("terms.js", include_str!("../panel/terms.js")),
         ("timers.js", include_str!("../panel/timers.js")),

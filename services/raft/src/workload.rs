@@ -9,7 +9,7 @@
 //! | `members.rs` | removes and adds members, forces snapshots, and transfers leadership |
 //! | `copies.rs` | reads each node's own copy in the end |
 
-mod bugs;
+pub(crate) mod bugs;
 mod calls;
 mod copies;
 #[cfg(test)]

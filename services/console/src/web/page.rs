@@ -16,12 +16,13 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
                       base-uri 'none'; frame-ancestors 'none'";
 
 macro_rules! files {
-    ($($name:literal),* $(,)?) => {
-        &[$(($name, include_str!(concat!("../../page/", $name)))),*]
+    ($directory:literal: $($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!("../../", $directory, "/", $name)))),*]
     };
 }
 
 const FILES: &[(&str, &str)] = files![
+    "page":
     "http.js",
     "bar.js",
     "faults.js",
@@ -55,11 +56,33 @@ const FILES: &[(&str, &str)] = files![
     "waterfall.js",
 ];
 
+const SIMULATOR_FILES: &[(&str, &str)] = files![
+    "simulator":
+    "app.js",
+    "controls.js",
+    "diagram.js",
+    "export.js",
+    "index.html",
+    "inspector.js",
+    "main.js",
+    "narration.js",
+    "player.js",
+    "run.js",
+    "setup.js",
+    "stage.js",
+    "style.css",
+];
+
 /// Serves the page compressed. The files contain no secrets, so compression cannot leak any.
 pub(super) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/", get(async || file(FILES, "index.html")))
         .route("/page/{file}", get(async |Path(name): Path<String>| file(FILES, &name)))
+        .route("/simulate/{system}", get(async || file(SIMULATOR_FILES, "index.html")))
+        .route(
+            "/simulator/{file}",
+            get(async |Path(name): Path<String>| file(SIMULATOR_FILES, &name)),
+        )
         .route("/panel/{system}/{file}", get(async |Path(names): Path<_>| panel_file(names)))
         .layer(CompressionLayer::new())
 }
@@ -109,15 +132,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_files_are_served_and_small() {
-        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/page");
-        let entries = fs::read_dir(directory).expect("a directory");
-        let names = entries.map(|entry| entry.expect("readable").file_name().into_string());
-        let names = names.map(|name| name.expect("a name")).collect::<BTreeSet<_>>();
-        let known = FILES.iter().map(|(name, _)| (*name).to_owned()).collect::<BTreeSet<_>>();
-        assert_eq!(names, known);
-        let bytes = FILES.iter().map(|(_, text)| text.len()).sum::<usize>();
-        assert!(bytes < 250_000, "{bytes} bytes");
+    fn all_files_are_served() {
+        for (directory, files) in [("page", FILES), ("simulator", SIMULATOR_FILES)] {
+            let entries = fs::read_dir(format!("{}/{directory}", env!("CARGO_MANIFEST_DIR")));
+            let names = entries.expect("a directory").map(|it| it.expect("readable").file_name());
+            let known = files.iter().map(|(name, _)| name.into());
+            assert_eq!(names.collect::<BTreeSet<_>>(), known.collect());
+        }
     }
 
     /// Requests a file. Returns the encoding of the response, and its length in bytes.

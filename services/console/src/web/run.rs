@@ -105,6 +105,7 @@ pub(super) async fn systems() -> Response {
             "title": panel.title,
             "about": panel.about,
             "script": panel.scripts.first().map(|(name, _)| name),
+            "has_simulation": catalog::SIMULATIONS.iter().any(|it| it.system == panel.system),
             "commands": commands.unwrap_or_default(),
             "examples": examples.unwrap_or_default(),
         })

@@ -30,6 +30,10 @@ impl Session {
         Self { token, cookie: chassis::secret(), secure }
     }
 
+    pub(super) fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
     fn is_authorized(&self, headers: &HeaderMap) -> bool {
         let Some(_) = &self.token else { return true };
         let cookies = headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok());
@@ -54,19 +58,19 @@ pub(super) async fn require_session(
 /// Rejects requests from other sites. Without a token it also rejects unknown host names, because
 /// an attacker's host name may resolve to loopback (DNS rebinding).
 pub(super) async fn reject_cross_site(
-    State(console): State<Console>,
+    State(has_token): State<bool>,
     request: Request,
     next: Next,
 ) -> Response {
     let headers = request.headers();
     let site = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
-    if site.is_some_and(|site| ![&b"same-origin"[..], b"none"].contains(&site))
-        && request.uri().path() != "/"
-    {
+    // Other sites may link to the pages.
+    let is_page = request.uri().path() == "/" || request.uri().path().starts_with("/simulate/");
+    if site.is_some_and(|site| ![&b"same-origin"[..], b"none"].contains(&site)) && !is_page {
         return reject(StatusCode::FORBIDDEN, "the request comes from another site");
     }
     let host = request.uri().host().or_else(|| headers.get(header::HOST)?.to_str().ok());
-    if console.0.session.token.is_none() && !host.is_some_and(is_loopback) {
+    if !has_token && !host.is_some_and(is_loopback) {
         let reason =
             "without CONSOLE_TOKEN the console accepts only requests to localhost or 127.0.0.1";
         return reject(StatusCode::FORBIDDEN, reason);

@@ -11,6 +11,7 @@ mod processes;
 mod raft;
 mod sandbox;
 mod services;
+mod simulate;
 mod tasks;
 mod tokenring;
 mod traces;

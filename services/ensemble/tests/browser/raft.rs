@@ -54,7 +54,8 @@ fn run_commands(cluster: &Cluster, page: &Page) {
     page.command(&format!("raft get {text}"), untrusted::TEXT);
     page.expect_text("#raft-feed", &format!("get {}", untrusted::TEXT));
     untrusted::assert_not_executed(page);
-    let committed = page.run("return document.querySelectorAll('#raft-log .applied').length;", &[]);
+    let committed =
+        page.run("return document.querySelectorAll('#raft-log .committed').length;", &[]);
     assert!(committed.as_u64().is_some_and(|cells| 5 <= cells), "{committed}");
 }
 

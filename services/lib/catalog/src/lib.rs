@@ -6,6 +6,7 @@
 use chassis::{Environment, Role};
 use command::{Commands, Panel};
 use fault_test::Workload;
+use stepper::Simulation;
 
 macro_rules! systems {
     ($($system:ident,)*) => {
@@ -29,6 +30,9 @@ pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 
 /// The systems that have warnings.
 pub static WARNINGS: &[Warnings] = &[tasks::warnings];
+
+/// The systems whose algorithm can be stepped through in the simulator.
+pub static SIMULATIONS: &[&Simulation] = &[&raft::SIMULATION];
 
 systems! {
     overlay,

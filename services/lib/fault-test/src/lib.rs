@@ -19,6 +19,7 @@ mod history;
 mod history_file;
 mod load;
 mod models;
+mod mutation;
 mod nemesis;
 pub mod network;
 mod observer;
@@ -44,11 +45,14 @@ pub use self::history::{History, Operation, Outcome};
 pub use self::history_file::{HistoryFile, is_history, json_lines, read_history};
 pub use self::load::Load;
 pub use self::models::SequentialModel;
+pub use self::mutation::{
+    ChangeEffects, Mutated, Mutation, SharedObserver, StepObserver, catch_panic, persist_last,
+};
 pub use self::nemesis::Cluster;
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};
-pub use self::simulation::{ChangeEffects, Model, Mutation, Run, persist_last, simulate};
+pub use self::simulation::{Model, Run, Steppable, prepare, simulate};
 pub use self::test_run::{Outage, TestRun};
 
 /// The work of one client, which ends when [`Client::next`] returns false.

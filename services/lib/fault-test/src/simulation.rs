@@ -1,16 +1,12 @@
 //! Runs a protocol with an injected bug in the simulator. The history of its clients is checked
 //! like that of a real system.
-//!
-//! A [`Mutation`] changes the inputs, the effects or the records of a protocol from outside, so
-//! that the algorithm itself stays clean.
 
-use std::cell::Cell;
-use std::fmt::{self, Debug};
-use std::panic::{self, AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, Once};
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
+use protocol::{Effect, Input, NodeId, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::Value;
@@ -18,6 +14,7 @@ use simulator::{FaultProfile, FaultRate, Simulator, Step};
 
 use crate::faults::{Fault, FaultKind};
 use crate::history::{History, Operation, Outcome, microseconds};
+use crate::mutation::{Mutated, Mutation, SharedObserver, StepObserver};
 
 /// How often the clients check for timeouts and due requests.
 const TICK: Duration = Duration::from_millis(5);
@@ -107,41 +104,6 @@ pub trait Model: Default + 'static {
     }
 }
 
-/// Changes the effects of a step, or their order.
-pub type ChangeEffects<P> = fn(&P, Vec<Effect<P>>) -> Vec<Effect<P>>;
-
-/// Injects a bug into a protocol from outside. `Mutation::default()` changes nothing.
-pub struct Mutation<P: Protocol> {
-    /// Changes the records that a node finds after a restart.
-    pub records: fn(Vec<P::Record>) -> Vec<P::Record>,
-    /// Changes an input, or drops it.
-    pub input: fn(&P, Input<P>) -> Option<Input<P>>,
-    /// Changes the effects of a step, or their order.
-    pub effects: ChangeEffects<P>,
-    /// Describes a step in which the bug strikes, such as `n2 votes for n1, whose log is behind`,
-    /// given the node, its state after the step and the changed effects.
-    pub cause: fn(NodeId, &P, &[Effect<P>]) -> Option<String>,
-}
-
-impl<P: Protocol> Default for Mutation<P> {
-    fn default() -> Self {
-        Self {
-            records: |records| records,
-            input: |_, input| Some(input),
-            effects: |_, effects| effects,
-            cause: |_, _, _| None,
-        }
-    }
-}
-
-/// Moves the writes of a step to its end, so that a crash can lose state that was already sent.
-pub fn persist_last<P: Protocol>(_: &P, effects: Vec<Effect<P>>) -> Vec<Effect<P>> {
-    let is_record = |effect: &Effect<P>| matches!(effect, Effect::Persist(_));
-    let (records, mut others): (Vec<_>, Vec<_>) = effects.into_iter().partition(is_record);
-    others.extend(records);
-    others
-}
-
 /// The result of one simulation.
 #[derive(Clone, Debug, Default)]
 pub struct Run {
@@ -156,101 +118,37 @@ pub struct Run {
     pub violation: Option<String>,
 }
 
-/// The events and the first violation, shared by all nodes of a simulation.
-#[derive(Debug, Default)]
-struct EventLog {
+/// The events and the first violation of a simulation.
+struct EventLog<M> {
+    started: BTreeSet<NodeId>,
     lines: Vec<String>,
     causes: Vec<String>,
     violation: Option<String>,
+    model: PhantomData<fn(M)>,
 }
 
-struct Mutated<M: Model> {
-    me: NodeId,
-    protocol: M::Protocol,
-    mutation: Arc<Mutation<M::Protocol>>,
-    log: Arc<Mutex<EventLog>>,
-}
-
-impl<M: Model> Debug for Mutated<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.protocol.fmt(f)
-    }
-}
-
-impl<M: Model> Mutated<M> {
-    fn log(&self) -> MutexGuard<'_, EventLog> {
-        self.log.lock().expect("the lock is not poisoned")
-    }
-}
-
-impl<M: Model> Protocol for Mutated<M> {
-    type Message = <M::Protocol as Protocol>::Message;
-    type Timer = <M::Protocol as Protocol>::Timer;
-    type Request = <M::Protocol as Protocol>::Request;
-    type Notification = <M::Protocol as Protocol>::Notification;
-    type Record = <M::Protocol as Protocol>::Record;
-    type View = <M::Protocol as Protocol>::View;
-
-    fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
-        let input = match input {
-            Input::Start => Input::Start,
-            Input::Message(from, message) => {
-                let description = M::describe_message(from, self.me, &message);
-                self.log().lines.extend(description);
-                Input::Message(from, message)
-            }
-            Input::Unreachable(peer) => Input::Unreachable(peer),
-            Input::Timeout(timer) => Input::Timeout(timer),
-            Input::Request(request) => Input::Request(request),
-        };
-        let Some(input) = (self.mutation.input)(&self.protocol, input) else { return };
-        let mut inner = Outbox::default();
-        // An injected bug may trip an assertion of the protocol, which counts as a violation.
-        let step = AssertUnwindSafe(|| self.protocol.step(now, input, &mut inner));
-        if let Err(panic) = without_panic_output(|| catch_unwind(step)) {
-            let reason = panic.downcast_ref::<String>().cloned();
-            let reason = reason.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
-            let reason = reason.unwrap_or_default().replace('\n', " ");
-            let violation = format!("{} stops because an assertion failed: {reason}", self.me);
-            self.log().violation.get_or_insert(violation);
-            return;
-        }
-        let effects = (self.mutation.effects)(&self.protocol, inner.drain().collect());
-        self.log().causes.extend((self.mutation.cause)(self.me, &self.protocol, &effects));
-        for effect in effects {
-            match effect {
-                Effect::Arm(timer, after) => out.arm(timer, after),
-                Effect::Disarm(timer) => out.disarm(timer),
-                Effect::Notify(notification) => out.notify(notification),
-                Effect::Persist(record) => out.persist(record),
-                Effect::Send(to, message) => out.send(to, message),
-            }
+impl<M: Model> StepObserver<M::Protocol> for EventLog<M> {
+    fn before(&mut self, node: NodeId, input: &Input<M::Protocol>) {
+        if let Input::Message(from, message) = input {
+            self.lines.extend(M::describe_message(*from, node, message));
+        } else if matches!(input, Input::Start) && !self.started.insert(node) {
+            self.lines.push(format!("{node} restarts"));
         }
     }
 
-    fn view(&self) -> Self::View {
-        self.protocol.view()
+    fn after(
+        &mut self,
+        _: NodeId,
+        _: &M::Protocol,
+        _: &[Effect<M::Protocol>],
+        cause: Option<String>,
+    ) {
+        self.causes.extend(cause);
     }
-}
 
-/// Runs something that may panic, without a message on standard error.
-fn without_panic_output<T>(work: impl FnOnce() -> T) -> T {
-    thread_local! {
-        static IS_SILENT: Cell<bool> = const { Cell::new(false) };
+    fn on_panic(&mut self, reason: String) {
+        self.violation.get_or_insert(reason);
     }
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let previous_hook = panic::take_hook();
-        panic::set_hook(Box::new(move |info| {
-            if !IS_SILENT.get() {
-                previous_hook(info);
-            }
-        }));
-    });
-    IS_SILENT.set(true);
-    let result = work();
-    IS_SILENT.set(false);
-    result
 }
 
 struct Pending {
@@ -262,9 +160,10 @@ struct Pending {
 
 struct Simulation<M: Model> {
     model: M,
-    simulator: Simulator<Mutated<M>>,
-    log: Arc<Mutex<EventLog>>,
+    simulator: Simulator<Mutated<M::Protocol>>,
     run: Run,
+    /// When the clients act next.
+    tick_at: Duration,
     /// The pending request of each client, and when it makes the next one.
     clients: Vec<(Option<Pending>, Duration)>,
     last_request_id: u64,
@@ -272,36 +171,59 @@ struct Simulation<M: Model> {
     open_faults: Vec<usize>,
 }
 
+/// A simulator, and whatever sends requests to its nodes and injects faults.
+pub trait Steppable<P: Protocol> {
+    /// The simulator.
+    fn simulator(&mut self) -> &mut Simulator<Mutated<P>>;
+
+    /// Advances to the next step of a node, like [`Simulator::step_until`].
+    fn step_until(&mut self, until: Duration) -> Option<Step<Mutated<P>>>;
+
+    /// The violation that [`Model::check`] has found.
+    fn violation(&self) -> Option<&str>;
+}
+
+impl<P: Protocol> Steppable<P> for Simulator<Mutated<P>> {
+    fn simulator(&mut self) -> &mut Self {
+        self
+    }
+
+    fn step_until(&mut self, until: Duration) -> Option<Step<Mutated<P>>> {
+        Self::step_until(self, until)
+    }
+
+    fn violation(&self) -> Option<&str> {
+        None
+    }
+}
+
 /// Runs a system with a mutation, clients and random faults. The same seed repeats the run.
 pub fn simulate<M: Model>(seed: u64, mutation: Mutation<M::Protocol>) -> Run {
-    let log = Arc::<Mutex<EventLog>>::default();
-    let make = {
-        let (log, mutation, mut starts) = (log.clone(), Arc::new(mutation), 0);
-        move |me, records: Vec<_>, seed| {
-            starts += 1;
-            let is_restart = M::NODES < starts;
-            if is_restart {
-                log.lock().expect("the lock is not poisoned").lines.push(format!("{me} restarts"));
-            }
-            let protocol = M::node(me, (mutation.records)(records), seed);
-            Mutated { me, protocol, mutation: mutation.clone(), log: log.clone() }
-        }
-    };
-    let mut simulation = Simulation::<M> {
-        model: M::default(),
-        simulator: Simulator::new(seed, (1..=M::NODES).map(NodeId), make),
-        log,
-        run: Run::default(),
-        clients: (0..CLIENTS).map(|_| (None, Duration::ZERO)).collect(),
-        last_request_id: 0,
-        open_faults: Vec::new(),
-    };
-    simulation.simulator.set_fault_profile(M::fault_profile(fault_profile(M::CRASH_INTERVAL)));
-    simulation.run_until(M::FAULT_TIME);
-    simulation.simulator.heal();
-    simulation.run_until(M::FAULT_TIME + M::HEALED_TIME);
+    let (started, lines, causes) = Default::default();
+    let log = EventLog::<M> { started, lines, causes, violation: None, model: PhantomData };
+    let log = Arc::new(Mutex::new(log));
+    let mut simulation = Simulation::<M>::new(seed, mutation, log.clone());
+    let end = M::FAULT_TIME + M::HEALED_TIME + M::SETTLE_TIME;
+    while simulation.run.violation.is_none()
+        && let Some(step) = simulation.next_step(end)
+    {
+        let (mut log, run) = (log.lock().expect("the lock is not poisoned"), &mut simulation.run);
+        run.events.extend(log.lines.drain(..).map(|line| (step.now, line)));
+        run.causes.extend(log.causes.drain(..).map(|line| (step.now, line)));
+        run.violation = log.violation.take();
+        simulation.handle(&step);
+    }
     simulation.read();
     simulation.run
+}
+
+/// Prepares the run of [`simulate`] with this seed, for a caller that steps through it.
+pub fn prepare<M: Model>(
+    seed: u64,
+    mutation: Mutation<M::Protocol>,
+    observer: SharedObserver<M::Protocol>,
+) -> Box<dyn Steppable<M::Protocol>> {
+    Box::new(Simulation::<M>::new(seed, mutation, observer))
 }
 
 /// A fast network with several crashes and partitions per second.
@@ -353,25 +275,65 @@ fn current_faults<P: Protocol>(simulator: &Simulator<P>, count: u64) -> Vec<Curr
     faults
 }
 
+impl<M: Model> Steppable<M::Protocol> for Simulation<M> {
+    fn simulator(&mut self) -> &mut Simulator<Mutated<M::Protocol>> {
+        &mut self.simulator
+    }
+
+    fn step_until(&mut self, until: Duration) -> Option<Step<Mutated<M::Protocol>>> {
+        self.next_step(until).inspect(|step| self.handle(step))
+    }
+
+    fn violation(&self) -> Option<&str> {
+        self.run.violation.as_deref()
+    }
+}
+
 impl<M: Model> Simulation<M> {
-    fn run_until(&mut self, end: Duration) {
-        while self.simulator.now() < end && self.run.violation.is_none() {
-            self.send_requests();
-            let until = self.simulator.now() + TICK;
-            while let Some(step) = self.simulator.step_until(until) {
-                self.handle(step);
+    fn new(
+        seed: u64,
+        mutation: Mutation<M::Protocol>,
+        observer: SharedObserver<M::Protocol>,
+    ) -> Self {
+        let mut simulation = Self {
+            model: M::default(),
+            simulator: mutation.simulator(seed, M::node, observer),
+            run: Run::default(),
+            tick_at: Duration::ZERO,
+            clients: (0..CLIENTS).map(|_| (None, Duration::ZERO)).collect(),
+            last_request_id: 0,
+            open_faults: Vec::new(),
+        };
+        (1..=M::NODES).for_each(|node| simulation.simulator.start(NodeId(node)));
+        simulation.simulator.set_fault_profile(M::fault_profile(fault_profile(M::CRASH_INTERVAL)));
+        simulation.tick();
+        simulation
+    }
+
+    fn next_step(&mut self, until: Duration) -> Option<Step<Mutated<M::Protocol>>> {
+        loop {
+            let step = self.simulator.step_until(until.min(self.tick_at));
+            if step.is_some() || until < self.tick_at {
+                return step;
             }
+            self.tick();
         }
     }
 
-    /// Reads the state of all nodes, after a time without operations.
-    fn read(&mut self) {
-        let until = self.simulator.now() + M::SETTLE_TIME;
-        while self.run.violation.is_none()
-            && let Some(step) = self.simulator.step_until(until)
-        {
-            self.handle(step);
+    /// Heals the faults when their time is over, and lets the clients act until theirs is.
+    fn tick(&mut self) {
+        let now = self.tick_at;
+        if (M::FAULT_TIME..M::FAULT_TIME + TICK).contains(&now) {
+            self.simulator.heal();
         }
+        if now < M::FAULT_TIME + M::HEALED_TIME {
+            self.send_requests();
+        }
+        self.tick_at += TICK;
+    }
+
+    /// Reads the state of all nodes.
+    fn read(&mut self) {
         let at = microseconds(self.simulator.now());
         for (node, mutated) in self.simulator.nodes() {
             let read = self.model.read(node, &mutated.protocol).into_iter();
@@ -454,13 +416,10 @@ impl<M: Model> Simulation<M> {
         }
     }
 
-    fn handle(&mut self, step: Step<Mutated<M>>) {
+    fn handle(&mut self, step: &Step<Mutated<M::Protocol>>) {
         let (now, node) = (step.now, step.node);
-        let log = std::mem::take(&mut *self.log.lock().expect("the lock is not poisoned"));
-        self.run.events.extend(log.lines.into_iter().map(|line| (now, line)));
-        self.run.causes.extend(log.causes.into_iter().map(|line| (now, line)));
         self.record_faults();
-        let mut violation = log.violation;
+        let mut violation = None;
         for notification in &step.notifications {
             self.run
                 .events

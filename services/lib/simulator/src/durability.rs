@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 
 use crate::disk::{Disk, Sync};
 use crate::member::{Arrival, Crash, CrashPoint, ScheduledCrash};
-use crate::{Event, Simulator, Step};
+use crate::{Change, Event, Simulator, Step};
 
 impl<P: Protocol> Simulator<P> {
     /// Enables torn writes: after a crash, `tear` returns the remains of the first lost record.
@@ -53,6 +53,7 @@ impl<P: Protocol> Simulator<P> {
     /// Persists the records of a sync and performs the effects that waited for them. A scheduled
     /// crash may interrupt this.
     pub(super) fn end_sync(&mut self, node: NodeId) -> Step<P> {
+        self.record(|| Change::Step(node, None));
         let (records, effects) = self.incarnation(node).disk.release();
         let mut notifications = Vec::new();
         for record in records {

@@ -7,7 +7,7 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 
 use crate::member::{Arrival, Crash, CrashPoint, Incarnation, Member, ScheduledCrash};
-use crate::{Event, FaultProfile, FaultRate, Simulator, Step};
+use crate::{Change, Event, FaultProfile, FaultRate, NodeStatus, Simulator, Step};
 use protocol::{Effect, NodeId, Outbox, Protocol};
 
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +80,7 @@ impl<P: Protocol> Simulator<P> {
             incarnation.waiting = Some(Vec::new());
             self.member(node).epoch += 1;
             self.counts.pauses += 1;
+            self.record(|| Change::Status(node, NodeStatus::Paused));
             self.trace_fault(node, "paused");
         }
     }
@@ -93,6 +94,7 @@ impl<P: Protocol> Simulator<P> {
             return;
         };
         self.member(node).epoch += 1;
+        self.record(|| Change::Status(node, NodeStatus::Up));
         self.trace_fault(node, format_args!("resumed with {} queued", waiting.len()));
         // A process that wakes up may check its timers or its inbox first.
         if self.random.random() {
@@ -112,6 +114,7 @@ impl<P: Protocol> Simulator<P> {
     /// Heals the link in one direction.
     pub fn heal_one_way(&mut self, from: NodeId, to: NodeId) {
         if self.partitions.remove(&(from, to)).is_some() {
+            self.record(|| Change::Healed(from, to));
             self.trace_fault(from, format_args!("link to {to} healed"));
         }
     }
@@ -160,6 +163,7 @@ impl<P: Protocol> Simulator<P> {
         let healed =
             self.partitions.extract_if(.., |_, partition| *partition == serial).collect::<Vec<_>>();
         for ((from, to), _) in healed {
+            self.record(|| Change::Healed(from, to));
             self.trace_fault(from, format_args!("link to {to} healed"));
         }
         None
@@ -203,6 +207,7 @@ impl<P: Protocol> Simulator<P> {
     /// Ends the current incarnation of a node and sends hints to its peers.
     pub(super) fn apply_crash(&mut self, node: NodeId, downtime: Option<Duration>) {
         self.counts.crashes += 1;
+        self.record(|| Change::Status(node, NodeStatus::Down));
         let member = self.member(node);
         member.epoch += 1;
         let epoch = member.epoch;
@@ -298,12 +303,13 @@ impl<P: Protocol> Simulator<P> {
         if !self.is_partitioned(from, to) {
             self.partitions.insert((from, to), serial);
             self.counts.partitions += 1;
+            self.record(|| Change::Partitioned(from, to));
             self.trace_fault(from, format_args!("link to {to} partitioned"));
             self.hint(from, to);
         }
     }
 
-    fn running_mut(&mut self, node: NodeId) -> Option<&mut Incarnation<P>> {
+    pub(super) fn running_mut(&mut self, node: NodeId) -> Option<&mut Incarnation<P>> {
         self.members.get_mut(&node)?.incarnation.as_mut()
     }
 

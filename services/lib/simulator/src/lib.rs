@@ -59,6 +59,7 @@
 //! - `member.rs`, `clock.rs`, `disk.rs`: the state of a node.
 //! - `durability.rs`: syncs, and the loss of records in a crash.
 //! - `counts.rs`: statistics.
+//! - `journal.rs`: what has happened, as values; control over single messages and timers.
 //! - `script.rs`: golden scripts.
 
 mod clock;
@@ -67,6 +68,7 @@ mod disk;
 mod durability;
 mod fault_profile;
 mod faults;
+mod journal;
 mod member;
 pub mod script;
 
@@ -82,6 +84,7 @@ use self::clock::Clock;
 pub use self::counts::Counts;
 pub use self::fault_profile::{FaultProfile, FaultRate};
 use self::faults::Fault;
+pub use self::journal::{Change, DropReason, Envelope, MessageId, NodeStatus};
 use self::member::{Arrival, Crash, Incarnation, Member};
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace};
 
@@ -108,6 +111,8 @@ pub struct Simulator<P: Protocol> {
     counts: Counts,
     tear: Option<TornWrite<P>>,
     trace: Option<String>,
+    journal: Option<Vec<(Duration, Change<P>)>>,
+    last_message_id: u64,
     /// Reused between steps to avoid allocations.
     outbox: Outbox<P>,
 }
@@ -169,6 +174,8 @@ impl<P: Protocol> Simulator<P> {
             counts: Counts::default(),
             tear: None,
             trace: None,
+            journal: None,
+            last_message_id: 0,
             outbox: Outbox::default(),
         };
         for node in members {
@@ -305,27 +312,36 @@ impl<P: Protocol> Simulator<P> {
             waiting.push(arrival);
             return None;
         }
+        let message_id = arrival.envelope().map(|envelope| envelope.id);
         let input = match arrival {
             Arrival::Timer(timer, _) => {
                 incarnation.timers.remove(&timer);
                 Input::Timeout(timer)
             }
-            Arrival::Message(from, message) if self.partitions.contains_key(&(from, node)) => {
-                self.drop_on_partition(from, node, &message);
-                return None;
+            Arrival::Message(Envelope { id, from, message, .. }) => {
+                if self.partitions.contains_key(&(from, node)) {
+                    self.record(|| Change::Dropped(id, DropReason::Partition));
+                    self.drop_on_partition(from, node, &message);
+                    return None;
+                }
+                Input::Message(from, message)
             }
-            Arrival::Message(from, message) => Input::Message(from, message),
             Arrival::Request(request) => Input::Request(request),
             Arrival::Unreachable(peer) => Input::Unreachable(peer),
             Arrival::Synced(_) => return Some(self.end_sync(node)),
         };
+        self.record(|| Change::Step(node, message_id));
+        if let Input::Timeout(timer) = input {
+            self.record(|| Change::Timer(node, timer, None));
+        }
         Some(self.handle_input(node, input))
     }
 
     /// Handles an arrival at a node that is down.
     fn drop_arrival(&mut self, node: NodeId, arrival: Arrival<P>) -> Option<Step<P>> {
         match arrival {
-            Arrival::Message(from, message) => {
+            Arrival::Message(Envelope { id, from, message, .. }) => {
+                self.record(|| Change::Dropped(id, DropReason::NodeDown));
                 self.trace_fault(from, format_args!("dropped (node down) to {node} {message:?}"));
                 self.hint(from, node);
             }
@@ -351,6 +367,8 @@ impl<P: Protocol> Simulator<P> {
         let seed = self.random.random();
         let protocol = (self.create)(node, records, seed);
         self.member(node).incarnation = Some(Incarnation::new(protocol, clock));
+        self.record(|| Change::Step(node, None));
+        self.record(|| Change::Status(node, NodeStatus::Up));
         Some(self.handle_input(node, Input::Start))
     }
 
@@ -410,14 +428,12 @@ impl<P: Protocol> Simulator<P> {
         }
         match effect {
             Effect::Arm(timer, after) => {
-                let serial = self.next_serial();
                 let now = self.now;
-                let incarnation = self.incarnation(node);
-                incarnation.timers.insert(timer, serial);
-                let due = incarnation.clock.due(now, after);
-                self.schedule(due, Event::Arrive(node, Arrival::Timer(timer, serial)));
+                let due = self.incarnation(node).clock.due(now, after);
+                self.arm(node, timer, due);
             }
             Effect::Disarm(timer) => {
+                self.record(|| Change::Timer(node, timer, None));
                 self.incarnation(node).timers.remove(&timer);
             }
             Effect::Notify(notification) => notifications.push(notification),
@@ -426,19 +442,48 @@ impl<P: Protocol> Simulator<P> {
         }
     }
 
+    fn arm(&mut self, node: NodeId, timer: P::Timer, due: Duration) {
+        let serial = self.next_serial();
+        self.incarnation(node).timers.insert(timer, serial);
+        self.record(|| Change::Timer(node, timer, Some(due)));
+        self.schedule(due, Event::Arrive(node, Arrival::Timer(timer, serial)));
+    }
+
     fn send(&mut self, from: NodeId, to: NodeId, message: P::Message) {
         if self.partitions.contains_key(&(from, to)) {
-            return self.drop_on_partition(from, to, &message);
+            self.drop_on_partition(from, to, &message);
+            return self.record_lost(from, to, message, DropReason::Partition);
         }
         if self.chance(self.profile.loss) {
             self.counts.lost += 1;
-            return self.trace_fault(from, format_args!("lost to {to} {message:?}"));
+            self.trace_fault(from, format_args!("lost to {to} {message:?}"));
+            return self.record_lost(from, to, message, DropReason::Loss);
         }
         if self.chance(self.profile.duplication) {
             self.trace_fault(from, format_args!("duplicated to {to} {message:?}"));
-            self.schedule_with_latency(to, Arrival::Message(from, message.clone()));
+            self.transmit(from, to, message.clone());
         }
-        self.schedule_with_latency(to, Arrival::Message(from, message));
+        self.transmit(from, to, message);
+    }
+
+    /// Schedules the arrival of a message.
+    fn transmit(&mut self, from: NodeId, to: NodeId, message: P::Message) {
+        let envelope = Envelope { id: self.next_message_id(), from, to, message };
+        let arrives = self.now.saturating_add(self.profile.draw_latency(&mut self.random));
+        self.record(|| Change::Sent(envelope.clone(), arrives));
+        self.schedule(arrives, Event::Arrive(to, Arrival::Message(envelope)));
+    }
+
+    /// Records a message that is dropped when it is sent.
+    fn record_lost(&mut self, from: NodeId, to: NodeId, message: P::Message, reason: DropReason) {
+        let (id, arrives) = (self.next_message_id(), self.now + *self.profile.latency.start());
+        self.record(|| Change::Sent(Envelope { id, from, to, message }, arrives));
+        self.record(|| Change::Dropped(id, reason));
+    }
+
+    fn next_message_id(&mut self) -> MessageId {
+        self.last_message_id += 1;
+        MessageId(self.last_message_id)
     }
 
     fn drop_on_partition(&mut self, from: NodeId, to: NodeId, message: &P::Message) {
@@ -450,13 +495,9 @@ impl<P: Protocol> Simulator<P> {
     /// is unreachable.
     fn hint(&mut self, node: NodeId, peer: NodeId) {
         if self.chance(self.profile.hint) {
-            self.schedule_with_latency(node, Arrival::Unreachable(peer));
+            let latency = self.profile.draw_latency(&mut self.random);
+            self.schedule_after(latency, Event::Arrive(node, Arrival::Unreachable(peer)));
         }
-    }
-
-    fn schedule_with_latency(&mut self, to: NodeId, arrival: Arrival<P>) {
-        let latency = self.profile.draw_latency(&mut self.random);
-        self.schedule_after(latency, Event::Arrive(to, arrival));
     }
 
     fn schedule_after(&mut self, after: Duration, event: Event<P>) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::disk::Disk;
+use crate::journal::Envelope;
 use protocol::{NodeId, Protocol};
 
 /// A node across its restarts.
@@ -59,7 +60,7 @@ pub(super) enum Arrival<P: Protocol> {
     /// A timer, with the serial number that it got when it was armed.
     Timer(P::Timer, u64),
     /// A message from a peer.
-    Message(NodeId, P::Message),
+    Message(Envelope<P::Message>),
     /// A request from a local caller.
     Request(P::Request),
     /// A hint that a peer is unreachable.

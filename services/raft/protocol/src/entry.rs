@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::store::Command;
+use crate::store::{Action, Command};
 use crate::{Configuration, EntryId, Index, Term, Time};
+
+/// How much of a key or a value a summary shows.
+const SUMMARY_BYTES: usize = 8;
 
 /// One entry of the log.
 #[derive(Clone, PartialEq, Eq)]
@@ -22,6 +25,29 @@ impl Entry {
     /// Returns its index and its term.
     pub fn id(&self) -> EntryId {
         EntryId { index: self.index, term: self.term }
+    }
+
+    /// Whether it has no content.
+    pub fn is_noop(&self) -> bool {
+        self.payload == Payload::Noop
+    }
+
+    /// The content in a few characters, such as `x=1`. Long keys and values are cut.
+    pub fn summary(&self) -> String {
+        let short = |bytes: &[u8]| {
+            let start = String::from_utf8_lossy(&bytes[..bytes.len().min(SUMMARY_BYTES)]);
+            format!("{start}{}", if SUMMARY_BYTES < bytes.len() { "…" } else { "" })
+        };
+        match &self.payload {
+            Payload::Noop => "no-op".to_owned(),
+            Payload::Configuration(_) => "members".to_owned(),
+            Payload::Command(command) => match &command.action {
+                Action::Put { key, value, .. } => format!("{}={}", short(key), short(value)),
+                Action::Delete { key, .. } => format!("del {}", short(key)),
+                Action::Grant(_) | Action::KeepAlive(_) | Action::Revoke(_) => "lease".to_owned(),
+                Action::OpenSession | Action::CloseSession(_) => "session".to_owned(),
+            },
+        }
     }
 }
 

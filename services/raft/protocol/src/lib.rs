@@ -94,7 +94,7 @@ use self::read_index::ForwardedReads;
 use self::snapshot_transfer::IncomingSnapshot;
 use self::store::Store;
 pub use self::types::{EntryId, Index, Term, Time};
-pub use self::view::{ElectionView, MemberView, Stats, View};
+pub use self::view::{ElectionView, EntryView, MemberView, Stats, View};
 
 /// The largest accepted increase of the term in one message. It equals twenty years of constant
 /// elections.

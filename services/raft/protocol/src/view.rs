@@ -16,6 +16,9 @@ const MIN_SILENCE: u32 = 2;
 /// Silences longer than this many heartbeats are rounded down to a multiple of it.
 const COARSE_SILENCE: u32 = 20;
 
+/// The number of entries that a view shows.
+const TAIL_LIMIT: u64 = 12;
+
 /// The observable state of a server. Its serialized form stays equal while nothing happens.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct View {
@@ -37,6 +40,8 @@ pub struct View {
     pub first: Index,
     /// The last entry of its log.
     pub last: Index,
+    /// The last entries of its log, which end at `last`.
+    pub tail: Vec<EntryView>,
     /// The last entry known to be committed.
     pub commit: Index,
     /// The last applied entry.
@@ -53,6 +58,15 @@ pub struct View {
     pub change_pending: bool,
     /// The number of invalid messages that were ignored.
     pub ignored: u64,
+}
+
+/// An entry of the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct EntryView {
+    /// The term of the leader that created it.
+    pub term: Term,
+    /// Its content in a few characters: see [`Entry::summary`](crate::Entry::summary).
+    pub command: String,
 }
 
 /// The election timer. The server starts an election when it expires.
@@ -77,6 +91,8 @@ pub struct MemberView {
     pub role: MemberRole,
     /// The last entry known to match the leader's log; none unless this server leads.
     pub matched: Option<Index>,
+    /// The next entry that the leader sends to it; none unless this server leads.
+    pub next: Option<Index>,
     /// The time since its last message; none unless this server leads.
     #[serde(skip)]
     pub silent_ms: Option<u64>,
@@ -164,6 +180,7 @@ impl Raft {
                 address: member.address.to_string(),
                 role: member.role,
                 matched: progress.map(|progress| progress.match_index).or(leader_match),
+                next: progress.map(|progress| progress.next_index),
                 silent_ms: silence.map(milliseconds),
                 rounded_silent_ms: silence.map(|silence| self.round_to_heartbeats(silence)),
                 snapshot: progress
@@ -188,6 +205,7 @@ impl Raft {
             election: self.election(now),
             first: self.log.first(),
             last: self.log.last().index,
+            tail: self.tail(),
             commit: self.commit_index,
             applied: self.last_applied,
             snapshot: self.snapshot_index,
@@ -197,6 +215,18 @@ impl Raft {
             change_pending: self.change_pending(),
             ignored: self.ignored,
         }
+    }
+
+    fn tail(&self) -> Vec<EntryView> {
+        let last = self.log.last().index.0;
+        let indexes = (last.saturating_sub(TAIL_LIMIT) + 1..=last).map(Index);
+        let entries = indexes.filter_map(|index| self.entry(index));
+        entries.map(|entry| EntryView { term: entry.term, command: entry.summary() }).collect()
+    }
+
+    /// The index and the term of the last entry, also if it is in the snapshot.
+    pub fn last_entry(&self) -> crate::EntryId {
+        self.log.last()
     }
 
     /// Returns an entry of the log in memory, for tests and audits.

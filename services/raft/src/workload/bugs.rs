@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fault_test::{
-    FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, Run, persist_last, simulate,
+    FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, Run, SharedObserver, Steppable,
+    persist_last, simulate,
 };
 use protocol::{Effect, Input, NodeId, RequestId};
 use raft_protocol::store::{Action, Condition, Event, Item, Query, StoreResponse};
@@ -34,20 +35,42 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "vote-for-anyone",
         about: "A node votes for candidates whose log lacks entries",
-        run: |seed| {
-            let (input, cause) = (claim_longest_log, describe_wrong_vote);
-            simulate::<Cluster>(seed, Mutation { input, cause, ..Mutation::default() })
-        },
+        run: |seed| simulate::<Cluster>(seed, mutation("vote-for-anyone")),
     },
     InjectedBug {
         name: "read-locally",
         about: "A node serves reads from its own copy without confirming them with a quorum",
-        run: |seed| {
-            let (input, cause) = (read_locally, describe_local_read);
-            simulate::<Cluster>(seed, Mutation { input, cause, ..Mutation::default() })
-        },
+        run: |seed| simulate::<Cluster>(seed, mutation("read-locally")),
     },
 ];
+
+/// The change that one of the [`BUGS`] makes to the algorithm.
+pub(crate) fn mutation(bug: &str) -> Mutation<Raft> {
+    let none = Mutation::default();
+    match bug {
+        "persist-after-send" => {
+            Mutation { effects: persist_last, cause: describe_early_response, ..none }
+        }
+        "forget-vote" => Mutation { records: remove_votes, cause: describe_forgotten_vote, ..none },
+        "vote-for-anyone" => {
+            Mutation { input: claim_longest_log, cause: describe_wrong_vote, ..none }
+        }
+        "read-locally" => Mutation { input: read_locally, cause: describe_local_read, ..none },
+        _ => unreachable!("{bug} is not among the bugs"),
+    }
+}
+
+/// The simulation that one of the [`BUGS`] runs, for a caller that steps through it.
+pub(crate) fn prepare(
+    bug: &str,
+    seed: u64,
+    observer: SharedObserver<Raft>,
+) -> Box<dyn Steppable<Raft>> {
+    match bug {
+        "forget-vote" => fault_test::prepare::<Cluster<true>>(seed, mutation(bug), observer),
+        _ => fault_test::prepare::<Cluster>(seed, mutation(bug), observer),
+    }
+}
 
 // A mutation leaves here what it has removed, for the description of the step that follows.
 thread_local! {
@@ -56,8 +79,7 @@ thread_local! {
 }
 
 fn persist_after_send(seed: u64) -> Run {
-    let (effects, cause) = (persist_last, describe_early_response);
-    let mut run = simulate::<Cluster>(seed, Mutation { effects, cause, ..Mutation::default() });
+    let mut run = simulate::<Cluster>(seed, mutation("persist-after-send"));
     // An early response does harm only if its node crashes before the sync.
     run.causes.retain_mut(|(at, cause)| {
         let crash = format!("{} crashes", cause.split(' ').next().unwrap_or_default());
@@ -82,13 +104,13 @@ fn describe_early_response(node: NodeId, _: &Raft, effects: &[Effect<Raft>]) -> 
     })
 }
 
+fn describe_forgotten_vote(node: NodeId, _: &Raft, _: &[Effect<Raft>]) -> Option<String> {
+    let (term, vote) = FORGOTTEN_VOTE.take()?;
+    Some(format!("{node} has forgotten its vote for {vote} in term {}", term.0))
+}
+
 fn forget_vote(seed: u64) -> Run {
-    let cause = |node, _: &Raft, _: &[Effect<Raft>]| {
-        let (term, vote) = FORGOTTEN_VOTE.take()?;
-        Some(format!("{node} has forgotten its vote for {vote} in term {}", term.0))
-    };
-    let mutation = Mutation { records: remove_votes, cause, ..Mutation::default() };
-    let mut run = simulate::<Cluster<true>>(seed, mutation);
+    let mut run = simulate::<Cluster<true>>(seed, mutation("forget-vote"));
     // Only the votes of the term with two leaders matter.
     if let Some((_, term)) = run.violation.as_ref().and_then(|it| it.split_once(" in term ")) {
         run.causes.retain(|(_, cause)| cause.ends_with(&format!(" {term}")));

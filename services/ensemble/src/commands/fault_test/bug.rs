@@ -10,6 +10,7 @@ use command::{Colour, VIOLATED, paint};
 use fault_test::{Counterexample, InjectedBug, Workload};
 
 use super::output::Output;
+use crate::commands::simulate;
 use crate::terminal::palette::Palette;
 
 pub(super) fn run(
@@ -36,6 +37,9 @@ pub(super) fn run(
     let report = output.write_report(system, &about, command, &counterexample.test_run)?;
     let text = palette.apply(describe(workload, bug, &counterexample));
     writeln!(io::stdout(), "{text}\nReport: {}", report.display())?;
+    if let Some(hint) = simulate::describe_test_run(system, name, seed) {
+        writeln!(io::stdout(), "{hint}")?;
+    }
     Ok(ExitCode::from(VIOLATED))
 }
 

@@ -1,0 +1,185 @@
+// Plays a run. The page with a server and an exported file both use it.
+
+import { Controls } from "./controls.js";
+import { Diagram } from "./diagram.js";
+import { Inspector } from "./inspector.js";
+import { Narration, chaptersOf } from "./narration.js";
+import { Player } from "./player.js";
+import { Run } from "./run.js";
+import { Stage } from "./stage.js";
+import { byId, set, setText } from "/page/dom.js";
+import { byName } from "/page/values.js";
+
+/** The statuses of the simulator as the health of a live node. */
+const HEALTH = { up: "serving", paused: "not_serving", down: "unreachable" };
+
+export class App {
+  /** `module` is the stage.js of the system. `onMove(isNewRun)` is called after each change. */
+  constructor(simulation, module, onMove = () => {}) {
+    Object.assign(this, { simulation, onMove, selection: null, lesson: null, chapters: [] });
+    Object.assign(this, { runNumber: 0, nodes: new Map(), isDue: false, isActing: false });
+    setText(byId("title"), simulation.title);
+    document.title = `${simulation.title} · Ensemble simulator`;
+    this.player = new Player(() => this.draw(), showError);
+    this.stage = new Stage(this, byId("stage-frame"), module);
+    this.details = new module.Details(this);
+    byId("details").replaceChildren(this.details.element);
+    this.diagram = new Diagram(this, byId("diagram"));
+    const others = [
+      new Inspector(this, byId("inspector")),
+      new Narration(this),
+      new Controls(this),
+    ];
+    this.parts = [this.stage, this.details, this.diagram, ...others];
+    window.addEventListener("resize", () => this.draw());
+  }
+
+  /** Shows a run at an event. The events of a lesson must be loaded. */
+  open(run, index, lesson = null) {
+    const words = run.commands[0]
+      .split(/\s+/)
+      .slice(1)
+      .map((word) => word.split("="));
+    const defaults = this.simulation.parameters.map((it) => [it.name, it.default]);
+    this.setup = Object.fromEntries([...defaults, ...words]);
+    this.isTest = "test" in this.setup;
+    const bug = this.simulation.bugs.find((it) => it.name === this.setup.bug);
+    set(setText(byId("bug"), `Bug: ${bug?.name}`), { hidden: !bug, title: bug?.about });
+    this.lesson = lesson;
+    this.chapters = lesson ? chaptersOf(lesson, run) : [];
+    this.runNumber += 1;
+    showError(null);
+    this.player.open(run, index);
+  }
+
+  /** Shows an exported run. */
+  replay({ commands, events, violation, lesson }) {
+    document.body.dataset.exported = "";
+    const run = new Run(commands, null);
+    run.append({ events, violation, end: "The exported run ends here" });
+    this.open(run, 0, lesson);
+  }
+
+  /** The chapter that has events left to play, or else the last one. */
+  get chapter() {
+    return this.chapters.find((it) => this.player.index < it.end) ?? this.chapters.at(-1);
+  }
+
+  /** The last event of the lesson, or the last one that is loaded. */
+  get lastIndex() {
+    return this.chapters.at(-1)?.end ?? this.player.run.last;
+  }
+
+  get isAtRoutineStep() {
+    return this.steppedTo === this.player.index && !this.player.isPlaying;
+  }
+
+  step(direction, withRoutine) {
+    this.player.step(direction, withRoutine || undefined);
+    this.steppedTo = this.player.index;
+  }
+
+  togglePlaying() {
+    const { player, chapter } = this;
+    if (player.isPlaying) player.pause();
+    else player.play(chapter && player.index < chapter.end ? chapter.end : Infinity);
+  }
+
+  turnChapter(direction) {
+    const { index } = this.player;
+    const previous = this.chapters.findLast((it) => it.start < index);
+    if (this.chapter)
+      this.player.seek(direction > 0 ? Math.max(index, this.chapter.end) : (previous?.start ?? 0));
+  }
+
+  /** Selects {node} or {message}, or nothing. With `isAdded`, a node joins the selected ones. */
+  select(target, isAdded = false) {
+    const others = isAdded ? (this.selection?.nodes ?? []) : [];
+    const nodes = others.includes(target?.node)
+      ? others.filter((it) => it !== target.node)
+      : [...others, target?.node];
+    this.selection = target?.node ? (nodes.length > 0 ? { nodes } : null) : target;
+    if (target?.message) this.player.pause();
+    this.draw();
+  }
+
+  /** Continues the run from the present moment with a command. Its former future is dropped. */
+  async act(command) {
+    const { player } = this;
+    if (this.isActing) return;
+    if (player.isAtEnd && player.run.violation) {
+      return showError(new Error("The run has ended at a violation. Step back to change it."));
+    }
+    const { isPlaying } = player;
+    player.pause();
+    const run = player.run.branch(player.index, player.time, command);
+    const isAction = (event) => event.command === run.commands.length - 1;
+    this.isActing = true;
+    try {
+      await run.loadUntil(() => run.events.at(-1).command >= run.commands.length - 1);
+      const index = run.events.findIndex(isAction);
+      if (index < 0) throw new Error(`${run.end}.`);
+      this.onMove(true);
+      this.open(run, index);
+      if (isPlaying) player.play();
+    } catch (error) {
+      showError(error);
+    } finally {
+      this.isActing = false;
+    }
+  }
+
+  /** Draws once, after all changes of the present task. */
+  draw() {
+    if (this.isDue || !this.player.run) return;
+    this.isDue = true;
+    queueMicrotask(() => {
+      this.isDue = false;
+      this.scene = this.describeScene();
+      this.stage.layOut(this.scene);
+      for (const part of this.parts) part.update(this.scene);
+      this.onMove(false);
+    });
+  }
+
+  /**
+   * What is drawn: the run, its `setup` and its `latency`; the `index` of the present `event`, and
+   * the `time`; the `nodes`, `messages`, `timers` and `partitions` at that time; the `selection`.
+   * The stage adds its layout. A node also has the fields of a live one, `key`, `health` and
+   * `view`, and is the same object while it does not change.
+   */
+  describeScene() {
+    const { run, index, time } = this.player;
+    const moment = run.at(index);
+    const nodes = [...moment.statuses].map(([name, status]) => {
+      const [state, known] = [moment.states.get(name) ?? null, this.nodes.get(name)];
+      if (known?.state === state && known.status === status) return known;
+      const live = {
+        key: `${this.simulation.system}/${name}`,
+        health: HEALTH[status],
+        view: state,
+      };
+      this.nodes.set(name, { name, status, state, ...live });
+      return this.nodes.get(name);
+    });
+    return {
+      run,
+      runNumber: this.runNumber,
+      setup: this.setup,
+      latency: Number(this.setup.latency) * 1000,
+      index,
+      time,
+      event: run.events[index],
+      nodes: nodes.sort((a, b) => byName(a.name, b.name)),
+      messages: [...moment.messages.values()].filter((it) => !it.dropped || time < it.arrives),
+      timers: [...moment.timers.values()],
+      partitions: moment.partitions,
+      selection: this.selection,
+    };
+  }
+}
+
+/** Shows an error, or none. */
+export function showError(error) {
+  setText(byId("error"), error?.message ?? "").hidden = !error;
+}

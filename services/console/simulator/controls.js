@@ -1,0 +1,124 @@
+// The controls of time, the legend, and the keys.
+
+import { milliseconds } from "./inspector.js";
+import { SPEEDS } from "./player.js";
+import { Keyed, byId, element, icon, set, setText } from "/page/dom.js";
+import { clamp } from "/page/values.js";
+
+export class Controls {
+  constructor(app) {
+    this.app = app;
+    const { player } = app;
+    byId("previous").append(icon("previous", "1.3em"));
+    byId("next").append(icon("next", "1.3em"));
+    byId("previous").onclick = (event) => app.step(-1, event.shiftKey);
+    byId("next").onclick = (event) => app.step(1, event.shiftKey);
+    byId("play").onclick = () => app.togglePlaying();
+    byId("scrubber").oninput = (event) => player.seek(Number(event.target.value));
+    byId("speed").append(
+      ...SPEEDS.map(([speed, name]) => element("option", { value: speed }, name)),
+    );
+    byId("speed").onchange = () => this.changeSpeed(0);
+    byId("routine").onchange = (event) => {
+      player.showsRoutine = event.target.checked;
+      app.draw();
+    };
+    byId("heal").onclick = () => app.act("heal");
+    byId("add-node").onclick = () => app.act("add");
+    byId("open-keys").onclick = () => byId("keys").showModal();
+    byId("full-screen").onclick = toggleFullScreen;
+    window.addEventListener("keydown", (event) => this.onKey(event));
+    const entry = (kind, { colour, is_response }) =>
+      element(
+        "li",
+        element("i.swatch", { "data-colour": colour, "data-response": is_response }),
+        kind,
+      );
+    this.legend = new Keyed(byId("legend"), entry).inOrder();
+    this.kinds = new Map();
+  }
+
+  changeSpeed(by) {
+    const select = byId("speed");
+    select.selectedIndex = clamp(select.selectedIndex + by, 0, SPEEDS.length - 1);
+    [this.app.player.speed] = SPEEDS[select.selectedIndex];
+  }
+
+  onKey(event) {
+    const { app } = this;
+    const isTyping = event.target.matches("input:not([type=range], [type=checkbox]), select");
+    const isPressing =
+      event.key === " " &&
+      event.target.matches("[type=checkbox], summary, :is(#inspector, header) button");
+    const hasModifier = event.ctrlKey || event.metaKey || event.altKey;
+    if (hasModifier || !app.scene || document.querySelector("dialog[open]")) return;
+    if ((isTyping || isPressing) && event.key !== "Escape") return;
+    const action = {
+      " ": () => app.togglePlaying(),
+      ArrowLeft: () => app.step(-1, event.shiftKey),
+      ArrowRight: () => app.step(1, event.shiftKey),
+      Home: () => app.player.seek(0),
+      End: () => app.player.seek(app.lastIndex),
+      PageUp: () => app.turnChapter(-1),
+      PageDown: () => app.turnChapter(1),
+      "-": () => this.changeSpeed(-1),
+      "+": () => this.changeSpeed(1),
+      "=": () => this.changeSpeed(1),
+      "[": () => app.diagram.zoomBy(1.5),
+      "]": () => app.diagram.zoomBy(1 / 1.5),
+      n: () =>
+        app.select({
+          node: after(
+            app.scene.nodes.map((it) => it.name),
+            app.selection?.nodes?.[0],
+          ),
+        }),
+      m: () =>
+        app.scene.messages.length > 0 &&
+        app.select({
+          message: after(
+            app.scene.messages.map((it) => it.id),
+            app.selection?.message,
+          ),
+        }),
+      f: toggleFullScreen,
+      "?": () => byId("keys").showModal(),
+      Escape: () => app.select(null),
+    }[event.key];
+    if (!action) return;
+    event.preventDefault();
+    action();
+  }
+
+  update(scene) {
+    const { player } = this.app;
+    if (this.isPlaying !== player.isPlaying) {
+      this.isPlaying = player.isPlaying;
+      const name = player.isPlaying ? "Pause" : "Play";
+      byId("play").replaceChildren(icon(name.toLowerCase(), "1.2em"));
+      set(byId("play"), { "aria-label": name, title: `${name} (Space)` });
+    }
+    Object.assign(byId("scrubber"), {
+      max: Math.max(this.app.lastIndex, scene.index),
+      value: scene.index,
+    });
+    setText(
+      byId("clock"),
+      `${milliseconds(scene.time)} · event ${scene.index.toLocaleString("en")}`,
+    );
+    set(document.body, { "data-event": scene.index, "data-playing": player.isPlaying });
+    byId("heal").hidden = scene.partitions.size === 0;
+    // The legend grows with the kinds of messages that were drawn. A response is a ring.
+    for (const it of scene.messages) if (!it.is_response) this.kinds.set(it.kind, it);
+    const kinds = [...this.kinds].toSorted(([, a], [, b]) => a.colour - b.colour);
+    this.legend.show([...kinds, ["response", { is_response: true }]]);
+  }
+}
+
+/** The item after this one, or the first. */
+const after = (items, item) => items[(items.indexOf(item) + 1) % items.length];
+
+function toggleFullScreen() {
+  if (document.fullscreenElement) document.exitFullscreen();
+  else document.documentElement.requestFullscreen();
+}

@@ -1,0 +1,60 @@
+// Writes one HTML file that replays a run without a server: the page, its modules and the events.
+
+import { element } from "/page/dom.js";
+
+const IMPORT = /(from\s+)"([./][^"]+)"/g;
+/** A run without an end is exported up to this many events after the present one and its script. */
+const EXTRA_EVENTS = 300;
+
+async function download(path) {
+  const response = await fetch(path);
+  if (!response.ok)
+    throw new Error(`Cannot export the run: ${path} has status ${response.status}.`);
+  return response.text();
+}
+
+const dataUrl = (type, text) => `data:${type};charset=utf-8,${encodeURIComponent(text)}`;
+
+/** Adds a module and its imports to an import map. A data URL cannot import by a path. */
+async function collect(path, imports) {
+  if (`ensemble${path}` in imports) return;
+  imports[`ensemble${path}`] = "";
+  const resolve = (relative) => new URL(relative, new URL(path, location.origin)).pathname;
+  const source = await download(path);
+  const renamed = source.replaceAll(IMPORT, (_, from, it) => `${from}"ensemble${resolve(it)}"`);
+  imports[`ensemble${path}`] = dataUrl("text/javascript", renamed);
+  await Promise.all([...source.matchAll(IMPORT)].map((it) => collect(resolve(it[2]), imports)));
+}
+
+/** JSON that cannot end the script element around it. */
+const embed = (value) => JSON.stringify(value).replaceAll("<", "\\u003c");
+
+export async function exportRun({ simulation, player, lesson, lastIndex }) {
+  const { run } = player;
+  const lastOfScript = run.events.findLastIndex((event) => event.command < run.commands.length);
+  const last = lesson ? lastIndex : Math.max(player.index, lastOfScript) + EXTRA_EVENTS;
+  const violation = run.last <= last ? run.violation : null;
+  const exported = {
+    commands: run.commands,
+    events: run.events.slice(0, last + 1),
+    violation,
+    lesson,
+  };
+  const [stage, imports] = [`/panel/${simulation.system}/stage.js`, {}];
+  await Promise.all([collect("/simulator/app.js", imports), collect(stage, imports)]);
+  const styles = await Promise.all(["/page/style.css", "/simulator/style.css"].map(download));
+  const head = `<link rel="icon" href="${dataUrl("image/svg+xml", await download("/page/favicon.svg"))}">
+<style>${styles.join("\n")}</style>
+<script type="importmap">${embed({ imports })}</script>
+<script type="module">
+import { App } from "ensemble/simulator/app.js";
+import * as stage from "ensemble${stage}";
+new App(${embed({ ...simulation, lessons: [] })}, stage).replay(${embed(exported)});
+</script>
+`;
+  const page = await download("/simulator/index.html");
+  const html = page.replace(/<link rel="icon"[^]*(?=<\/head>)/, () => head);
+  const href = URL.createObjectURL(new Blob([html], { type: "text/html" }));
+  element("a", { href, download: `${simulation.system}-${lesson?.name ?? "run"}.html` }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}

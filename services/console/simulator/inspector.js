@@ -1,0 +1,155 @@
+// The selected nodes or message: what they contain, and what the user can do to them.
+
+import { element, icon, setText } from "/page/dom.js";
+import { Tree } from "/page/tree.js";
+
+const TIMERS_LIMIT = 8;
+
+/** Microseconds as milliseconds. */
+export const milliseconds = (time) =>
+  `${(time / 1000).toLocaleString("en", { minimumFractionDigits: 1, maximumFractionDigits: 1 })} ms`;
+
+export class Inspector {
+  constructor(app, root) {
+    Object.assign(this, { app, root, tree: new Tree(), request: app.simulation.requests[0] });
+  }
+
+  update(scene) {
+    const { selection } = scene;
+    this.root.hidden = selection === null;
+    if (selection === null) return;
+    const nodes = scene.nodes.filter((node) => selection.nodes?.includes(node.name));
+    const message = scene.messages.find((it) => it.id === selection.message);
+    const timers = nodes.length === 1 ? scene.timers.filter((it) => it.node === nodes[0].name) : [];
+    // It is built again only if its buttons change, so that a click or a text field survives.
+    const key = JSON.stringify([
+      selection,
+      nodes.map((it) => it.status),
+      message?.arrives,
+      timers.map((it) => it.name),
+    ]);
+    if (key !== this.key) {
+      this.key = key;
+      this.countdowns = new Map();
+      const [title, ...content] = selection.nodes
+        ? this.describeNodes(nodes, timers)
+        : this.describeMessage(scene, message);
+      const close = {
+        "aria-label": "Close",
+        title: "Close (Escape)",
+        onclick: () => this.app.select(null),
+      };
+      const head = element(
+        "div.row.between",
+        element("h2", title),
+        element("button.quiet", close, icon("close")),
+      );
+      this.root.replaceChildren(head, ...content.filter(Boolean));
+    }
+    for (const { name, due } of timers) {
+      if (this.countdowns.has(name))
+        setText(this.countdowns.get(name), `in ${milliseconds(Math.max(0, due - scene.time))}`);
+    }
+    if (nodes.length === 1) this.tree.update(nodes[0].state ?? {});
+  }
+
+  button(label, command, title) {
+    const id = label.toLowerCase().replaceAll(" ", "-");
+    return element(
+      "button",
+      { "data-action": id, "data-needs-server": true, title, onclick: () => this.app.act(command) },
+      label,
+    );
+  }
+
+  describeNodes(nodes, timers) {
+    const names = nodes.map((node) => node.name).join(" ");
+    const all = (...statuses) => nodes.every((node) => statuses.includes(node.status));
+    const actions = element(
+      "div.row",
+      all("up", "paused") && this.button("Crash", `crash ${names}`),
+      this.button("Restart", `restart ${names}`, "Start again with what is on the disk"),
+      all("up") && this.button("Pause", `pause ${names}`),
+      all("paused") && this.button("Resume", `resume ${names}`),
+      this.button("Partition", `partition ${names}`, "Separate from all other nodes"),
+      nodes.length === 1 && this.button("Remove", `remove ${names}`),
+    );
+    if (nodes.length !== 1) return [nodes.map((node) => node.name).join(", "), actions];
+    const row = ({ name }) => {
+      const countdown = element("span.soft.numbers");
+      this.countdowns.set(name, countdown);
+      return element(
+        "li.row",
+        element("code", name),
+        countdown,
+        this.button("Fire", `fire ${names} ${name}`),
+      );
+    };
+    const soonest = timers
+      .toSorted((a, b) => b.is_drawn - a.is_drawn || a.due - b.due)
+      .slice(0, TIMERS_LIMIT);
+    return [
+      names,
+      actions,
+      !all("down") && this.requestForm(names),
+      timers.length > 0 && element("ul.timer-list", { "aria-label": "Timers" }, soonest.map(row)),
+      element("h3", all("down") ? "State before the crash" : "State"),
+      this.tree.element,
+    ];
+  }
+
+  requestForm(name) {
+    const input = element("input#request", {
+      value: this.request,
+      "aria-label": "Request",
+      required: true,
+      pattern: "[^;]*",
+      title: "A request, without a semicolon",
+      spellcheck: "false",
+    });
+    input.oninput = () => (this.request = input.value);
+    const use = (request) => () => (input.value = this.request = request);
+    const examples = this.app.simulation.requests.map((it) =>
+      element("button.link", { type: "button", onclick: use(it) }, it),
+    );
+    const onsubmit = (event) => {
+      event.preventDefault();
+      this.app.act(`request ${name} ${input.value}`);
+    };
+    return element(
+      "form.request",
+      { onsubmit, "data-needs-server": true },
+      input,
+      element("button.primary#send", "Send"),
+      element("div.row", examples),
+    );
+  }
+
+  describeMessage(scene, flying) {
+    const message = flying ?? scene.run.messages.get(scene.selection.message);
+    if (!message) return ["Message", element("p.soft", "This run does not have it.")];
+    const id = `m${message.id}`;
+    const facts = [
+      ["sent", milliseconds(message.sent)],
+      message.dropped ? ["dropped", message.dropped] : ["arrives", milliseconds(message.arrives)],
+      ...message.fields,
+    ];
+    const delay = Math.ceil((3 * scene.latency) / 1000);
+    const actions = [
+      this.button("Drop", `drop ${id}`),
+      this.button("Delay", `delay ${id} ${delay}ms`, `By ${delay} ms`),
+      this.button("Duplicate", `duplicate ${id}`),
+      this.button("Deliver now", `deliver ${id}`),
+    ];
+    return [
+      `${message.kind} from ${message.from} to ${message.to}`,
+      flying && !message.dropped
+        ? element("div.row", actions)
+        : element("p.soft", "It is not on its way now."),
+      element(
+        "dl.facts",
+        facts.map(([name, value]) => element("div", element("dt", name), element("dd", value))),
+      ),
+    ];
+  }
+}

@@ -1,0 +1,141 @@
+// A run: its script, the events that were loaded so far, and the state of the system at each of
+// them. `services/lib/stepper/src/event.rs` defines the events. Times are microseconds.
+
+/** How many events are loaded ahead of the one that is shown. */
+export const LOOK_AHEAD = 1500;
+const CHECKPOINT_INTERVAL = 400;
+
+/** The state of the system after one event. */
+class Moment {
+  constructor(from) {
+    this.index = from?.index ?? -1;
+    this.statuses = new Map(from?.statuses);
+    this.states = new Map(from?.states);
+    this.messages = new Map(from?.messages);
+    this.timers = new Map(from?.timers);
+    /** The partitioned links as "from>to". It is replaced when it changes. */
+    this.partitions = from?.partitions ?? new Set();
+  }
+
+  apply(event) {
+    this.index += 1;
+    for (const [node, status] of Object.entries(event.statuses ?? {})) {
+      this.statuses.set(node, status);
+      if (status !== "down") continue;
+      for (const [key, timer] of this.timers) if (timer.node === node) this.timers.delete(key);
+    }
+    for (const [node, state] of Object.entries(event.states ?? {})) this.states.set(node, state);
+    for (const message of event.sent ?? []) this.messages.set(message.id, message);
+    for (const [id] of event.ended ?? []) this.messages.delete(id);
+    for (const [id, arrives] of event.rescheduled ?? []) {
+      const message = this.messages.get(id);
+      const start = { at: event.at, progress: progressOf(message, event.at) };
+      this.messages.set(id, { ...message, arrives, start });
+    }
+    for (const timer of event.timers ?? []) {
+      if (timer.due === null) this.timers.delete(`${timer.node} ${timer.name}`);
+      else this.timers.set(`${timer.node} ${timer.name}`, timer);
+    }
+    if (event.links) this.partitions = new Set(this.partitions);
+    for (const [from, to, isPartitioned] of event.links ?? []) {
+      this.partitions[isPartitioned ? "add" : "delete"](`${from}>${to}`);
+    }
+    // No event ends a message that was dropped when it was sent.
+    if (this.index % 50 !== 0) return;
+    for (const [id, message] of this.messages) {
+      if (message.dropped && message.arrives < event.at) this.messages.delete(id);
+    }
+  }
+}
+
+/** How far a message is on its way at a time, from 0 to 1. */
+export function progressOf(message, time) {
+  const { at, progress } = message.start ?? { at: message.sent, progress: 0 };
+  if (message.arrives <= at) return 1;
+  return Math.min(1, progress + ((1 - progress) * (time - at)) / (message.arrives - at));
+}
+
+export class Run {
+  /** `record(script, from, to)` returns a part of the run; it is null for an exported run. */
+  constructor(commands, record) {
+    Object.assign(this, { commands, record, events: [], end: null, violation: null });
+    /** Each message by its id, and how it ended: {index, at, dropped}. */
+    this.messages = new Map();
+    this.fates = new Map();
+    this.checkpoints = [];
+    this.moment = new Moment();
+    this.loading = null;
+  }
+
+  get script() {
+    return this.commands.join(";");
+  }
+
+  get last() {
+    return this.events.length - 1;
+  }
+
+  /** Loads events until `isEnough()`, or until the run ends. */
+  async loadUntil(isEnough) {
+    while (this.end === null && !isEnough()) {
+      // The server repeats the run from its start, so the parts grow.
+      const from = this.events.length;
+      this.loading ??= this.record(this.script, from, from + Math.max(LOOK_AHEAD, from >> 1))
+        .then((part) => this.append(part))
+        .finally(() => (this.loading = null));
+      await this.loading;
+    }
+  }
+
+  append({ events, end, violation }) {
+    for (const event of events) {
+      const index = this.events.push(event) - 1;
+      for (const message of event.sent ?? []) this.messages.set(message.id, message);
+      for (const [id, dropped] of event.ended ?? [])
+        this.fates.set(id, { index, at: event.at, dropped });
+    }
+    Object.assign(this, { end, violation, marked: new Set(violation?.marked) });
+  }
+
+  /** The state after an event. The next call may change it. */
+  at(index) {
+    const nearest = Math.min(Math.floor(index / CHECKPOINT_INTERVAL), this.checkpoints.length - 1);
+    if (index < this.moment.index || this.moment.index < nearest * CHECKPOINT_INTERVAL) {
+      this.moment = new Moment(this.checkpoints[nearest]);
+    }
+    while (this.moment.index < index) {
+      this.moment.apply(this.events[this.moment.index + 1]);
+      if (this.moment.index === this.checkpoints.length * CHECKPOINT_INTERVAL) {
+        this.checkpoints.push(new Moment(this.moment));
+      }
+    }
+    return this.moment;
+  }
+
+  /** The index of the last event at or before a time. */
+  indexAt(time) {
+    let [low, high] = [0, this.last];
+    while (low < high) {
+      const middle = (low + high + 1) >> 1;
+      if (this.events[middle].at <= time) low = middle;
+      else high = middle - 1;
+    }
+    return low;
+  }
+
+  /** A new run that is the same up to an event and a time, and continues with a command. */
+  branch(index, time, command) {
+    // A script can name the place after a step or after a command, but not after a lost message.
+    const isPlace = (event, at) => at <= index && (event.node || event.done !== event.command);
+    const last = this.events.findLastIndex(isPlace);
+    const { done, steps, at } = this.events[last];
+    const commands = this.commands.slice(0, done);
+    if (steps > 0) commands.push(`step ${steps}`);
+    // The simulator has nanoseconds, so one microsecond less never reaches the next step.
+    const wait = Math.floor(time) - at - 1;
+    if (wait > 0) commands.push(`run ${wait}us`);
+    const run = new Run([...commands, command], this.record);
+    run.append({ events: this.events.slice(0, last + 1), end: null, violation: null });
+    return run;
+  }
+}

@@ -1,0 +1,93 @@
+//! `ensemble simulate`, and the experiments in the READMEs.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use crate::sandbox::Sandbox;
+
+/// A README names a lesson as `ensemble simulate SYSTEM --lesson NAME`. A `text` block before the
+/// next heading is an excerpt of its run.
+#[test]
+fn experiments_in_the_readmes_are_lessons() {
+    let sandbox = Sandbox::empty();
+    for system in catalog::SIMULATIONS.iter().map(|simulation| simulation.system) {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(system).join("README.md");
+        let readme = fs::read_to_string(path).expect("a README");
+        let command = format!("ensemble simulate {system} --lesson ");
+        let experiments: Vec<_> = readme.split(&command).skip(1).collect();
+        assert!(3 <= experiments.len(), "{system} has fewer than three experiments");
+        for experiment in experiments {
+            let lesson = experiment.split(['`', ' ', '\n']).next().expect("a name");
+            let output = sandbox.run(&["simulate", system, "--lesson", lesson, "--print"]);
+            let text = String::from_utf8_lossy(&output.stdout);
+            let expected = if text.contains("\nViolated: ") { 3 } else { 0 };
+            assert_eq!(output.status.code(), Some(expected), "{system} {lesson}: {output:?}");
+            let section = experiment.split("\n#").next().expect("a section");
+            let excerpt = section.lines().skip_while(|line| *line != "```text").skip(1);
+            for line in excerpt.take_while(|line| *line != "```") {
+                assert!(text.contains(line.trim()), "{system} {lesson} does not print: {line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn invalid_choice_names_the_remedy() {
+    let sandbox = Sandbox::empty();
+    let fail = |arguments: &[&str], code| sandbox.fail(&[&["simulate"], arguments].concat(), code);
+    assert!(fail(&["text"], 2).contains("possible values"));
+    assert!(fail(&["raft", "--lesson", "none"], 1).contains("the lessons are election"));
+    assert!(fail(&["raft", "--run", "setup nodes=99"], 1).contains("nodes must be 1 to 9"));
+    assert!(fail(&["raft", "--from", "/dev/zero"], 1).contains("at most 1 MiB"));
+}
+
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn server_records_runs_and_rejects_other_sites() {
+    let sandbox = Sandbox::empty();
+    let mut command =
+        sandbox.command(&["simulate", "raft", "--port", "0", "--run", "setup; run 1s"]);
+    let mut server = Server(command.stdout(Stdio::piped()).spawn().expect("started"));
+    let mut link = String::new();
+    BufReader::new(server.0.stdout.take().expect("piped")).read_line(&mut link).expect("a line");
+    assert!(link.ends_with("/simulate/raft#run=setup;run+1s\n"), "{link}");
+    let address = link.split('/').nth(2).expect("an address");
+    let call = |request: &str, headers: &str, body: &str| {
+        let mut stream = TcpStream::connect(address).expect("it listens");
+        let length = body.len();
+        let fixed = "connection: close\r\ncontent-type: application/json";
+        write!(
+            stream,
+            "{request} HTTP/1.1\r\n{headers}\r\n{fixed}\r\ncontent-length: {length}\r\n\r\n{body}"
+        )
+        .expect("sent");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        response
+    };
+    let (local, foreign) = ("host: localhost", "host: localhost\r\nsec-fetch-site: cross-site");
+    let record = |headers, script: &str| {
+        call(
+            "POST /simulations/raft",
+            headers,
+            &format!(r#"{{"script":"{script}","from":0,"to":99}}"#),
+        )
+    };
+    assert!(record(local, "setup;crash n9").starts_with("HTTP/1.1 422"));
+    assert!(record(local, "setup").contains("becomes leader of term"));
+    assert!(record(foreign, "setup").starts_with("HTTP/1.1 403"));
+    assert!(record("host: attacker.example", "setup").starts_with("HTTP/1.1 403"));
+    assert!(call("GET /simulate/raft", foreign, "").starts_with("HTTP/1.1 200"));
+    assert!(call("GET /", local, "").contains("location: /simulate/raft"));
+}

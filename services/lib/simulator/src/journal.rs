@@ -1,0 +1,165 @@
+//! The journal of a simulation, and control over single messages and timers.
+//!
+//! The trace is text for a reader. The journal has the same facts as values, for a program that
+//! draws the run.
+
+use std::fmt::{self, Display};
+use std::time::Duration;
+
+use protocol::{NodeId, Protocol};
+
+use crate::member::Arrival;
+use crate::{Event, Simulator};
+
+/// Identifies a message within one simulation. A duplicate has its own id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MessageId(pub u64);
+
+impl Display for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "m{}", self.0)
+    }
+}
+
+/// A message with its sender and receiver.
+#[derive(Clone, Debug)]
+pub struct Envelope<M> {
+    /// The id of the message.
+    pub id: MessageId,
+    /// The sender.
+    pub from: NodeId,
+    /// The receiver.
+    pub to: NodeId,
+    /// The content.
+    pub message: M,
+}
+
+/// Why a message does not reach its receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DropReason {
+    /// The link is partitioned.
+    Partition,
+    /// The network has lost it.
+    Loss,
+    /// The receiver is down.
+    NodeDown,
+}
+
+/// Whether a node runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeStatus {
+    /// It processes inputs.
+    Up,
+    /// Its inputs wait.
+    Paused,
+    /// It has crashed.
+    Down,
+}
+
+/// One entry of the journal. Times count from the start of the simulation.
+#[derive(Debug)]
+pub enum Change<P: Protocol> {
+    /// A node begins a step, possibly because of a message. Its effects follow.
+    Step(NodeId, Option<MessageId>),
+    /// A message is sent, and arrives at this time unless it is dropped.
+    Sent(Envelope<P::Message>, Duration),
+    /// A message now arrives at this time.
+    Rescheduled(MessageId, Duration),
+    /// A message is dropped.
+    Dropped(MessageId, DropReason),
+    /// A timer is armed and fires at this time, or is no longer armed.
+    Timer(NodeId, P::Timer, Option<Duration>),
+    /// A node starts, crashes, pauses or resumes.
+    Status(NodeId, NodeStatus),
+    /// The link from the first node to the second is partitioned.
+    Partitioned(NodeId, NodeId),
+    /// The link from the first node to the second is healed.
+    Healed(NodeId, NodeId),
+}
+
+impl<P: Protocol> Simulator<P> {
+    /// Enables the journal.
+    pub fn start_journal(&mut self) {
+        self.journal.get_or_insert_default();
+    }
+
+    /// Returns the changes with their times, and clears the journal.
+    pub fn take_journal(&mut self) -> Vec<(Duration, Change<P>)> {
+        self.journal.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// The messages that are on their way, or wait at a paused node.
+    pub fn messages(&self) -> impl Iterator<Item = &Envelope<P::Message>> {
+        let scheduled = self.events.values().filter_map(Event::envelope);
+        let incarnations = self.members.values().flat_map(|member| &member.incarnation);
+        let waiting = incarnations.flat_map(|it| it.waiting.iter().flatten());
+        scheduled.chain(waiting.filter_map(Arrival::envelope))
+    }
+
+    /// Drops a message. Does nothing unless it is one of [`Self::messages`].
+    pub fn drop_message(&mut self, id: MessageId) {
+        if self.take_message(id).is_some() {
+            self.record(|| Change::Dropped(id, DropReason::Loss));
+        }
+    }
+
+    /// Changes the time at which a message arrives, given the present one.
+    pub fn reschedule_message(&mut self, id: MessageId, time: impl FnOnce(Duration) -> Duration) {
+        let Some((at, envelope)) = self.take_message(id) else { return };
+        let at = time(at).max(self.now);
+        self.record(|| Change::Rescheduled(id, at));
+        self.schedule(at, Event::Arrive(envelope.to, Arrival::Message(envelope)));
+    }
+
+    /// Sends a copy of a message, with a latency of its own.
+    pub fn duplicate_message(&mut self, id: MessageId) {
+        let original = self.messages().find(|envelope| envelope.id == id).cloned();
+        if let Some(Envelope { from, to, message, .. }) = original {
+            self.transmit(from, to, message);
+        }
+    }
+
+    /// The armed timers of a node.
+    pub fn timers(&self, node: NodeId) -> impl Iterator<Item = P::Timer> {
+        let incarnation = self.members.get(&node).and_then(|member| member.incarnation.as_ref());
+        incarnation.into_iter().flat_map(|it| it.timers.keys().copied())
+    }
+
+    /// Fires an armed timer now. The clock of the node does not change.
+    pub fn fire_timer(&mut self, node: NodeId, timer: P::Timer) {
+        if self.timers(node).any(|armed| armed == timer) {
+            self.arm(node, timer, self.now);
+        }
+    }
+
+    pub(super) fn record(&mut self, change: impl FnOnce() -> Change<P>) {
+        if let Some(journal) = &mut self.journal {
+            journal.push((self.now, change()));
+        }
+    }
+
+    /// Removes a message, and returns it with the time at which it would have arrived.
+    fn take_message(&mut self, id: MessageId) -> Option<(Duration, Envelope<P::Message>)> {
+        let has_id = |envelope: Option<&Envelope<_>>| envelope.is_some_and(|it| it.id == id);
+        let envelope = self.messages().find(|envelope| envelope.id == id)?.clone();
+        if let Some(waiting) = self.running_mut(envelope.to).and_then(|it| it.waiting.as_mut()) {
+            waiting.retain(|arrival| !has_id(arrival.envelope()));
+        }
+        let scheduled = self.events.extract_if(.., |_, event| has_id(event.envelope())).next();
+        Some((scheduled.map_or(self.now, |((at, _), _)| at), envelope))
+    }
+}
+
+impl<P: Protocol> Event<P> {
+    fn envelope(&self) -> Option<&Envelope<P::Message>> {
+        let Self::Arrive(_, arrival) = self else { return None };
+        arrival.envelope()
+    }
+}
+
+impl<P: Protocol> Arrival<P> {
+    pub(super) fn envelope(&self) -> Option<&Envelope<P::Message>> {
+        let Self::Message(envelope) = self else { return None };
+        Some(envelope)
+    }
+}

@@ -1,0 +1,347 @@
+//! Turns the journal of the simulator into events, and remembers which event has caused which.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+use std::ops::Range;
+use std::time::Duration;
+
+use fault_test::Mutated;
+use protocol::{NodeId, Protocol};
+use serde_json::value::to_raw_value;
+use simulator::{Change, DropReason, Envelope, MessageId, NodeStatus};
+
+use crate::algorithm::{Algorithm, Sentence, list};
+use crate::event::{Event, Position, SentMessage, TimerChange};
+use crate::narrator::Narration;
+
+/// The approximate size of the events of one response.
+const BYTES_LIMIT: usize = 16 << 20;
+/// A timer that fires this soon only continues the step that has armed it.
+const CONTINUATION_TIME: Duration = Duration::from_millis(5);
+/// How many causes of an event are marked, and how many steps in which the bug has struck.
+const CAUSES_LIMIT: usize = 4;
+const BUG_STEPS_LIMIT: usize = 3;
+
+type Message<A> = <<A as Algorithm>::Protocol as Protocol>::Message;
+type Timer<A> = <<A as Algorithm>::Protocol as Protocol>::Timer;
+pub(crate) type Journal<A> = Vec<(Duration, Change<Mutated<<A as Algorithm>::Protocol>>)>;
+
+struct Sent<A: Algorithm> {
+    envelope: Envelope<Message<A>>,
+    at: Duration,
+    arrives: Duration,
+    dropped: Option<DropReason>,
+}
+
+/// The changes since the last event.
+struct Changes<A: Algorithm> {
+    states: BTreeMap<NodeId, A::State>,
+    statuses: BTreeMap<NodeId, NodeStatus>,
+    sent: BTreeMap<MessageId, Sent<A>>,
+    ended: Vec<(MessageId, Option<DropReason>)>,
+    rescheduled: Vec<(MessageId, Duration)>,
+    /// When each timer was armed, and when it is due.
+    timers: BTreeMap<(NodeId, Timer<A>), (Duration, Option<Duration>)>,
+    /// Whether each link is partitioned.
+    links: BTreeMap<(NodeId, NodeId), bool>,
+}
+
+impl<A: Algorithm> Default for Changes<A> {
+    fn default() -> Self {
+        let (states, statuses, sent, ended, rescheduled, timers, links) = Default::default();
+        Self { states, statuses, sent, ended, rescheduled, timers, links }
+    }
+}
+
+/// What is kept of every event, to find the causes of a violation.
+struct Outline {
+    at: Duration,
+    is_step: bool,
+    is_routine: bool,
+    has_bug: bool,
+    /// The event that has sent its message, or that it continues.
+    cause: Option<usize>,
+}
+
+pub(crate) struct Recorder<A: Algorithm> {
+    wanted: Range<usize>,
+    /// The wanted events so far.
+    pub(crate) events: Vec<Event>,
+    bytes: usize,
+    outlines: Vec<Outline>,
+    changes: Changes<A>,
+    /// The sender, the receiver and the event of each message on its way.
+    messages: BTreeMap<MessageId, (NodeId, NodeId, usize)>,
+    continuations: BTreeMap<(NodeId, Timer<A>), usize>,
+    /// Whether changes are collected for one event, instead of one event for each step.
+    pub(crate) is_skipping: bool,
+    pub(crate) position: Position,
+    /// The sentence of the last step.
+    pub(crate) last_text: String,
+}
+
+impl<A: Algorithm> Recorder<A> {
+    pub(crate) fn new(wanted: Range<usize>) -> Self {
+        Self {
+            wanted,
+            events: Vec::new(),
+            bytes: 0,
+            outlines: Vec::new(),
+            changes: Changes::default(),
+            messages: BTreeMap::new(),
+            continuations: BTreeMap::new(),
+            is_skipping: false,
+            position: Position::default(),
+            last_text: String::new(),
+        }
+    }
+
+    /// The number of events so far, wanted or not.
+    pub(crate) fn len(&self) -> usize {
+        self.outlines.len()
+    }
+
+    pub(crate) fn has_enough(&self) -> bool {
+        self.wanted.end <= self.len() || BYTES_LIMIT < self.bytes
+    }
+
+    /// Adds one event for an action of the user.
+    pub(crate) fn add_action(&mut self, now: Duration, journal: Journal<A>, text: String) {
+        journal.into_iter().for_each(|(at, change)| self.collect(at, change));
+        self.emit(now, None, Sentence::new(text, ""), None, None);
+    }
+
+    /// Adds the events of a journal: faults and losses, and at most one step. Returns the index of
+    /// the step's event.
+    pub(crate) fn add(
+        &mut self,
+        journal: Journal<A>,
+        mut narration: Option<Narration<A>>,
+    ) -> usize {
+        let mut journal = journal.into_iter().peekable();
+        let mut step_index = self.len();
+        while let Some((at, change)) = journal.next() {
+            let Change::Step(node, message) = change else {
+                // The links of one partition change together.
+                let is_same_fault = |(time, next): &(_, Change<_>)| {
+                    *time == at && is_link(&change) && discriminant(next) == discriminant(&change)
+                };
+                let more: Vec<_> = std::iter::from_fn(|| journal.next_if(is_same_fault)).collect();
+                let changes: Vec<_> = [(at, change)].into_iter().chain(more).collect();
+                self.add_fault(at, changes);
+                continue;
+            };
+            let cause = match (message, journal.peek()) {
+                (Some(id), _) => self.messages.get(&id).map(|(_, _, event)| *event),
+                (None, Some((_, Change::Timer(_, timer, None)))) => {
+                    self.continuations.get(&(node, *timer)).copied()
+                }
+                (None, _) => None,
+            };
+            self.collect(at, change);
+            // A crash in the step is an event of its own.
+            let is_effect = |(_, it): &(_, _)| !matches!(it, Change::Status(_, NodeStatus::Down));
+            while let Some((at, change)) = journal.next_if(is_effect) {
+                self.collect(at, change);
+            }
+            let Narration { sentence, bug, state } = narration.take().unwrap_or_else(|| {
+                let text = format!("The disk of {} has synced its records", A::name(node));
+                Narration { sentence: Sentence::routine(text, ""), bug: None, state: None }
+            });
+            self.changes.states.extend(state.map(|state| (node, state)));
+            self.position.steps += 1;
+            self.last_text.clone_from(&sentence.text);
+            step_index = self.len();
+            self.emit(at, Some(node), sentence, bug, cause);
+        }
+        step_index
+    }
+
+    /// Adds an event for changes outside a step: of one message, one node, or several links.
+    fn add_fault(&mut self, at: Duration, changes: Journal<A>) {
+        let links = || {
+            list(changes.iter().filter_map(|(_, change)| {
+                let (Change::Partitioned(from, to) | Change::Healed(from, to)) = change else {
+                    return None;
+                };
+                Some(format!("{} → {}", A::name(*from), A::name(*to)))
+            }))
+        };
+        let sentence = match &changes[0].1 {
+            Change::Dropped(id, reason) => {
+                let (from, to, _) = self.messages[id];
+                let (from, to, reason) = (A::name(from), A::name(to), describe(*reason));
+                Sentence::routine(format!("A message from {from} to {to} is dropped: {reason}"), "")
+            }
+            Change::Status(node, status) => {
+                let verb = match status {
+                    NodeStatus::Up => "resumes",
+                    NodeStatus::Paused => "is paused",
+                    NodeStatus::Down => "crashes",
+                };
+                Sentence::new(format!("{} {verb}", A::name(*node)), "")
+            }
+            Change::Partitioned(..) => Sentence::new(format!("A partition blocks {}", links()), ""),
+            Change::Healed(..) => Sentence::new(format!("The network heals {}", links()), ""),
+            Change::Step(..) | Change::Sent(..) | Change::Rescheduled(..) | Change::Timer(..) => {
+                unreachable!("only steps and actions have these changes")
+            }
+        };
+        changes.into_iter().for_each(|(at, change)| self.collect(at, change));
+        self.emit(at, None, sentence, None, None);
+    }
+
+    fn collect(&mut self, at: Duration, change: Change<Mutated<A::Protocol>>) {
+        match change {
+            Change::Step(_, None) => (),
+            Change::Step(_, Some(id)) => self.end_message(id, None),
+            Change::Dropped(id, reason) => self.end_message(id, Some(reason)),
+            Change::Sent(envelope, arrives) => {
+                self.messages.insert(envelope.id, (envelope.from, envelope.to, self.len()));
+                self.changes
+                    .sent
+                    .insert(envelope.id, Sent { envelope, at, arrives, dropped: None });
+            }
+            Change::Rescheduled(id, arrives) => self.changes.rescheduled.push((id, arrives)),
+            Change::Timer(node, timer, due) => {
+                match due.is_some_and(|due| due <= at + CONTINUATION_TIME) {
+                    true => self.continuations.insert((node, timer), self.len()),
+                    false => self.continuations.remove(&(node, timer)),
+                };
+                self.changes.timers.insert((node, timer), (at, due));
+            }
+            Change::Status(node, status) => {
+                if status == NodeStatus::Down {
+                    let timers = self.changes.timers.iter_mut().filter(|((it, _), _)| *it == node);
+                    timers.for_each(|(_, (_, due))| *due = None);
+                }
+                self.changes.statuses.insert(node, status);
+            }
+            Change::Partitioned(from, to) => _ = self.changes.links.insert((from, to), true),
+            Change::Healed(from, to) => _ = self.changes.links.insert((from, to), false),
+        }
+    }
+
+    fn end_message(&mut self, id: MessageId, dropped: Option<DropReason>) {
+        self.messages.remove(&id);
+        match self.changes.sent.get_mut(&id) {
+            Some(_) if self.is_skipping => _ = self.changes.sent.remove(&id),
+            Some(sent) => sent.dropped = dropped,
+            None => self.changes.ended.push((id, dropped)),
+        }
+    }
+
+    fn emit(
+        &mut self,
+        at: Duration,
+        node: Option<NodeId>,
+        sentence: Sentence,
+        bug: Option<String>,
+        cause: Option<usize>,
+    ) {
+        if self.is_skipping {
+            return;
+        }
+        let (changes, index) = (std::mem::take(&mut self.changes), self.len());
+        let Sentence { text, rule, tag, is_routine } = sentence;
+        let (is_step, has_bug) = (node.is_some(), bug.is_some());
+        let is_routine = is_routine && !has_bug;
+        self.outlines.push(Outline { at, is_step, is_routine, has_bug, cause });
+        if index < self.wanted.start {
+            return;
+        }
+        let (at, node, position) = (microseconds(at), node.map(A::name), self.position);
+        let event =
+            Event { at, node, text, rule, tag, is_routine, bug, position, ..changes.into() };
+        self.bytes += event.states.values().map(|state| state.get().len()).sum::<usize>();
+        self.bytes += 300 * (1 + event.sent.len()) + 80 * (event.timers.len() + event.links.len());
+        self.events.push(event);
+    }
+
+    /// The events that have led to these: the chain of messages to each, the last steps in which
+    /// the bug has struck, and the faults and actions since then.
+    pub(crate) fn causes_of(&self, events: &[usize]) -> Vec<usize> {
+        let chain = |event: &usize| {
+            std::iter::successors(Some(*event), |it| self.outlines.get(*it)?.cause)
+                .take(CAUSES_LIMIT)
+        };
+        let bugs = (0..self.len()).rev().filter(|event| self.outlines[*event].has_bug);
+        let mut marked: BTreeSet<_> = events.iter().flat_map(chain).collect();
+        marked.extend(bugs.take(BUG_STEPS_LIMIT));
+        let first = marked.first().copied().unwrap_or_default();
+        marked.extend((first..self.len()).filter(|event| !self.outlines[*event].is_step));
+        marked.retain(|event| {
+            self.outlines.get(*event).is_some_and(|it| !it.is_routine || events.contains(event))
+        });
+        marked.into_iter().collect()
+    }
+
+    /// The events that matter and happened at one of these times.
+    pub(crate) fn events_at(&self, times: &[Duration]) -> Vec<usize> {
+        let is_wanted = |event: &usize| {
+            let Outline { at, is_routine, .. } = self.outlines[*event];
+            !is_routine && times.iter().any(|time| time.as_micros() == at.as_micros())
+        };
+        (0..self.len()).filter(is_wanted).collect()
+    }
+}
+
+impl<A: Algorithm> From<Changes<A>> for Event {
+    fn from(changes: Changes<A>) -> Self {
+        let state = |(node, state)| (A::name(node), to_raw_value(&state).expect("a state is JSON"));
+        let status = |(node, status)| match status {
+            NodeStatus::Up => (A::name(node), "up"),
+            NodeStatus::Paused => (A::name(node), "paused"),
+            NodeStatus::Down => (A::name(node), "down"),
+        };
+        let sent = |Sent::<A> { envelope, at, arrives, dropped }| SentMessage {
+            id: envelope.id.0,
+            from: A::name(envelope.from),
+            to: A::name(envelope.to),
+            sent: microseconds(at),
+            arrives: microseconds(arrives),
+            dropped: dropped.map(describe),
+            label: A::label(&envelope.message),
+        };
+        let timer = |((node, timer), (armed, due)): (_, (_, Option<_>))| TimerChange {
+            node: A::name(node),
+            name: timer_name(timer),
+            armed: microseconds(armed),
+            due: due.map(microseconds),
+            is_drawn: A::is_drawn(timer),
+        };
+        let link = |((from, to), is_partitioned)| (A::name(from), A::name(to), is_partitioned);
+        let Changes { states, statuses, ended, rescheduled, timers, links, .. } = changes;
+        Self {
+            states: states.into_iter().map(state).collect(),
+            statuses: statuses.into_iter().map(status).collect(),
+            sent: changes.sent.into_values().map(sent).collect(),
+            ended: ended.into_iter().map(|(id, why)| (id.0, why.map(describe))).collect(),
+            rescheduled: rescheduled.into_iter().map(|(id, at)| (id.0, microseconds(at))).collect(),
+            timers: timers.into_iter().map(timer).collect(),
+            links: links.into_iter().map(link).collect(),
+            ..Self::default()
+        }
+    }
+}
+
+fn is_link<P: Protocol>(change: &Change<P>) -> bool {
+    matches!(change, Change::Partitioned(..) | Change::Healed(..))
+}
+
+fn describe(reason: DropReason) -> &'static str {
+    match reason {
+        DropReason::Partition => "the link is partitioned",
+        DropReason::Loss => "the network loses it",
+        DropReason::NodeDown => "the receiver is down",
+    }
+}
+
+/// The name of a timer as one word, for the command `fire`.
+pub(crate) fn timer_name(timer: impl std::fmt::Debug) -> String {
+    format!("{timer:?}").replace([' ', ';'], "")
+}
+
+fn microseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,154 @@
+//! Requests and messages in words. Fields have the names of Figure 2 of the paper.
+
+use raft_protocol::{
+    AppendEntries, AppendEntriesResponse, ConfChange, Entry, InstallSnapshot, Message, Request,
+    RequestVote, RequestVoteResponse,
+};
+use stepper::Label;
+
+type Fields = Vec<(&'static str, String)>;
+
+pub(super) fn describe_request(request: &Request) -> String {
+    match request {
+        Request::Propose(_, command, _) => format!("{:?}", command.action),
+        Request::Read(_, query, _) | Request::StaleRead(_, query) => format!("{query:?}"),
+        Request::ConfChange(_, change, _) => describe_change(change),
+        Request::Compact(_) => "take a snapshot".to_owned(),
+        Request::History(..) | Request::Cancel(_) => format!("{request:?}"),
+    }
+}
+
+pub(super) fn describe_change(change: &ConfChange) -> String {
+    match change {
+        ConfChange::Add(node, ..) => format!("add {node}"),
+        ConfChange::Promote(node) => format!("promote {node}"),
+        ConfChange::Remove(node) => format!("remove {node}"),
+        ConfChange::Transfer(Some(node)) => format!("make {node} the leader"),
+        ConfChange::Transfer(None) => "transfer the leadership".to_owned(),
+    }
+}
+
+/// Such as `entry 4` or `entries 4 to 6`.
+pub(super) fn entries(first: u64, last: u64) -> String {
+    match last.saturating_sub(first) {
+        0 => format!("entry {last}"),
+        1 => format!("entries {first} and {last}"),
+        _ => format!("entries {first} to {last}"),
+    }
+}
+
+pub(super) fn label(message: &Message) -> Label {
+    let request = |kind, colour, text: &str, fields| Label {
+        kind,
+        colour,
+        text: text.to_owned(),
+        fields,
+        ..Label::default()
+    };
+    let response = |kind, colour, text: &str, fields| Label {
+        is_response: true,
+        ..request(kind, colour, text, fields)
+    };
+    match message {
+        Message::RequestVote(RequestVote { term, last_log, pre_vote, .. }) => {
+            let fields = numbers([
+                ("term", term.0),
+                ("lastLogIndex", last_log.index.0),
+                ("lastLogTerm", last_log.term.0),
+            ]);
+            match pre_vote {
+                true => request("PreVote", 7, "pre-vote?", fields),
+                false => request("RequestVote", 3, "vote?", fields),
+            }
+        }
+        Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }) => {
+            let fields =
+                vec![("term", term.0.to_string()), ("voteGranted", vote_granted.to_string())];
+            let (kind, colour) =
+                if *pre_vote { ("PreVote response", 7) } else { ("RequestVote response", 3) };
+            response(kind, colour, if *vote_granted { "yes" } else { "no" }, fields)
+        }
+        Message::AppendEntries(append) => match (append.entries.first(), append.entries.last()) {
+            (Some(first), Some(last)) => request(
+                "AppendEntries",
+                0,
+                &entries(first.index.0, last.index.0),
+                append_fields(append),
+            ),
+            _ => Label { is_routine: true, ..request("Heartbeat", 6, "", append_fields(append)) },
+        },
+        Message::AppendEntriesResponse(AppendEntriesResponse { term, outcome, .. }) => {
+            let mut fields =
+                vec![("term", term.0.to_string()), ("success", outcome.is_ok().to_string())];
+            let text = match outcome {
+                Ok(matched) => {
+                    fields.push(("matchIndex", matched.0.to_string()));
+                    format!("✓ {}", matched.0)
+                }
+                Err(mismatch) => {
+                    fields.extend(
+                        mismatch.conflict_term.map(|it| ("conflictTerm", it.0.to_string())),
+                    );
+                    fields.push(("conflictIndex", mismatch.conflict_index.0.to_string()));
+                    "no".to_owned()
+                }
+            };
+            Label {
+                is_routine: outcome.is_ok(),
+                ..response("AppendEntries response", 0, &text, fields)
+            }
+        }
+        Message::InstallSnapshot(InstallSnapshot {
+            term,
+            last_included,
+            chunk_index,
+            done,
+            ..
+        }) => {
+            let (index, last_term) = (last_included.index.0, last_included.term.0);
+            let mut fields = numbers([
+                ("term", term.0),
+                ("lastIncludedIndex", index),
+                ("lastIncludedTerm", last_term),
+                ("chunk", *chunk_index),
+            ]);
+            fields.push(("done", done.to_string()));
+            request("InstallSnapshot", 2, "snapshot", fields)
+        }
+        Message::InstallSnapshotResponse(it) => response(
+            "InstallSnapshot response",
+            2,
+            "",
+            numbers([("term", it.term.0), ("nextChunk", it.next_chunk)]),
+        ),
+        Message::TimeoutNow { term } => {
+            request("TimeoutNow", 5, "take over", numbers([("term", term.0)]))
+        }
+        Message::Propose(..) | Message::ReadIndex(_) | Message::ConfChange(..) => {
+            request("Forwarded request", 1, "request", vec![("content", format!("{message:?}"))])
+        }
+        Message::ProposeResponse(..)
+        | Message::ReadIndexResponse(..)
+        | Message::ConfChangeResponse(..) => {
+            response("Forwarded response", 1, "response", vec![("content", format!("{message:?}"))])
+        }
+    }
+}
+
+fn append_fields(append: &AppendEntries) -> Fields {
+    let AppendEntries { term, prev_log, entries, leader_commit, .. } = append;
+    let describe =
+        |entry: &Entry| format!("{}: {} (term {})", entry.index.0, entry.summary(), entry.term.0);
+    let mut fields = numbers([
+        ("term", term.0),
+        ("prevLogIndex", prev_log.index.0),
+        ("prevLogTerm", prev_log.term.0),
+    ]);
+    fields.push(("entries", stepper::list(entries.iter().map(|entry| describe(entry)))));
+    fields.push(("leaderCommit", leader_commit.0.to_string()));
+    fields
+}
+
+fn numbers<const N: usize>(fields: [(&'static str, u64); N]) -> Fields {
+    fields.into_iter().map(|(name, number)| (name, number.to_string())).collect()
+}
