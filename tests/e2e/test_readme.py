@@ -41,7 +41,16 @@ RUN = "cargo run --release"
 # .ci/run runs this command.
 TEST = "cargo test --workspace"
 # Blocks with these tags are not run as they are written, so their output cannot be checked.
-ADAPTED_TAGS = ["install", "test", "two-machines", "two-machines-docker", "collector", "kubernetes"]
+# `cargo test` runs those with the tag "lesson".
+ADAPTED_TAGS = [
+    "install",
+    "test",
+    "lesson",
+    "two-machines",
+    "two-machines-docker",
+    "collector",
+    "kubernetes",
+]
 REQUIRED_TAGS = ["", "first", "faults", "docker", "tls", "grpcurl", *ADAPTED_TAGS]
 # The blocks of a system's README start and stop the system themselves.
 SYSTEM_TAGS = [path.parent.name for path in SYSTEM_READMES]

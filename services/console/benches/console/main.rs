@@ -2,6 +2,7 @@
 //! spans. Tests check how it treats hostile nodes, senders and viewers.
 
 mod nodes;
+mod simulator;
 mod spans;
 mod viewer;
 
@@ -41,12 +42,17 @@ enum Part {
     Load,
     /// Sixty idle nodes and a thousand viewers
     Crowd,
+    /// The simulator's page in Chromium, which scripts/tools installs
+    Simulator,
 }
 
 fn main() -> ExitCode {
     let Cli { options } = Cli::parse();
     let (seconds, crowd) = if options.quick { (5, 200) } else { (30, 1_000) };
     let measure = async |part| {
+        if part == Part::Simulator {
+            return Ok(vec![simulator::measure().await?]);
+        }
         let viewers = if part == Part::Crowd { crowd } else { 1 };
         Ok(vec![observe(part, viewers, Duration::from_secs(seconds)).await?])
     };
@@ -103,6 +109,7 @@ async fn observe(part: Part, count: usize, duration: Duration) -> anyhow::Result
             Part::Idle => idle,
             Part::Load => load,
             Part::Crowd => crowd,
+            Part::Simulator => None,
         };
         let figure = Figure::new(label, unit, value);
         section.add(match goal {

@@ -140,7 +140,7 @@ fn check_forced_colours(page: &Page) {
 }
 
 /// Collects the problems of the current view.
-fn inspect(page: &Page, name: &str, problems: &mut String) {
+pub(crate) fn inspect(page: &Page, name: &str, problems: &mut String) {
     let mut report = |what: String| writeln!(problems, "{name}: {what}").expect("a string");
     let sizes = page.run(
         "window.scrollTo(0, 0);
@@ -192,7 +192,7 @@ fn unnamed_controls(page: &Page) -> Vec<Value> {
 const CLIPPED: &str = "
     const clipped = [];
     for (const picture of document.querySelectorAll('main svg.picture')) {
-      const frame = picture.closest('.frame').getBoundingClientRect();
+      const frame = picture.closest('.frame, #scene, #details').getBoundingClientRect();
       for (const text of picture.querySelectorAll('text')) {
         const box = text.getBoundingClientRect();
         if (box.width === 0 || getComputedStyle(text).visibility === 'hidden') continue;

@@ -7,11 +7,9 @@
 //!     cargo test --workspace --test browser [-- WORD]
 
 mod appearance;
-mod browser;
 mod chord;
 mod cluster;
 mod faults;
-mod http;
 mod overlay;
 mod overview;
 mod page;
@@ -20,6 +18,7 @@ mod raft;
 #[allow(dead_code, reason = "the tests of the binary use the rest")]
 mod sandbox;
 mod session;
+mod simulator;
 mod untrusted;
 
 use std::panic::{self, AssertUnwindSafe};
@@ -31,12 +30,13 @@ use crate::page::Page;
 
 type Scenario = fn(&mut Cluster, &mut Page);
 
-const SCENARIOS: [(&str, Scenario); 7] = [
+const SCENARIOS: [(&str, Scenario); 8] = [
     ("every_view_is_readable_and_accessible_on_every_screen", appearance::test),
     ("overview_shows_all_processes_and_injects_faults_by_keyboard", overview::test),
     ("overlay_view_animates_requests_and_links_their_traces", overlay::test),
     ("raft_view_runs_commands_and_replays_elections", raft::test),
     ("chord_view_draws_lookups_with_exact_64_bit_ids", chord::test),
+    ("simulator_steps_through_lessons_and_takes_actions", simulator::test),
     ("untrusted_text_never_becomes_markup", untrusted::test),
     ("login_requires_the_token", session::test),
 ];

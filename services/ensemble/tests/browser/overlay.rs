@@ -88,7 +88,7 @@ fn forward_with_faults(cluster: &Cluster, page: &Page) {
 fn inject(cluster: &Cluster, fault: &Value) {
     let fault = Some(fault.to_string());
     let response =
-        crate::http::request(&cluster.console.address, "POST", "/faults", fault.as_deref());
+        testing::http::request(&cluster.console.address, "POST", "/faults", fault.as_deref());
     assert_eq!(response.expect("a response").0, 200);
 }
 
@@ -120,11 +120,11 @@ fn traces(page: &Page) {
     page.click("#waterfall li:nth-child(3) .span-row");
     page.expect_text("#span-detail", "overlay-team-leader");
     page.click("#trace-export");
-    let (_, trace) = page.downloaded("trace-");
+    let (_, trace) = page.downloaded("trace-", ".json");
     assert_eq!(count_spans(&trace), 7, "{trace}");
     page.click("a[href='#/traces']");
     page.click("#traces-export");
-    let (_, all) = page.downloaded("traces");
+    let (_, all) = page.downloaded("traces", ".json");
     assert!(count_spans(&all) > 7, "{all}");
     // The page waits for a trace that has not arrived yet.
     let unknown_id = "0123456789abcdef0123456789abcdef";

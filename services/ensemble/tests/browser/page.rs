@@ -1,13 +1,14 @@
 //! The page as its user sees it. Every check waits until the page is in the expected state.
 
 use std::fs;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
+use testing::browser::Browser;
 
-pub(crate) use crate::browser::Page;
 use crate::sandbox::eventually;
 
 /// The timeout of each check, in milliseconds. Only a failing test reaches it.
@@ -34,7 +35,25 @@ const RETRYABLE: [&str; 4] = [
 /// The key of element ids in WebDriver's JSON.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
+pub(crate) struct Page {
+    browser: Browser,
+    /// Texts of errors in the browser's log that the test expects.
+    pub(crate) allowed_errors: Vec<&'static str>,
+}
+
+impl Deref for Page {
+    type Target = Browser;
+
+    fn deref(&self) -> &Browser {
+        &self.browser
+    }
+}
+
 impl Page {
+    pub(crate) fn start() -> Self {
+        Self { browser: Browser::start(), allowed_errors: Vec::new() }
+    }
+
     /// Opens the page at an address, after removing the state of earlier scenarios.
     pub(crate) fn open(&mut self, address: &str) {
         self.post("/url", &json!({ "url": "about:blank" }));
@@ -159,13 +178,13 @@ impl Page {
         self.use_element(css, "value", &json!({ "text": path.to_str().expect("text") }));
     }
 
-    /// Waits until a JSON file with this prefix is downloaded. Returns its path and its text.
-    pub(crate) fn downloaded(&self, prefix: &str) -> (PathBuf, String) {
+    /// Waits until a file with this prefix and suffix is downloaded. Returns its path and its text.
+    pub(crate) fn downloaded(&self, prefix: &str, suffix: &str) -> (PathBuf, String) {
         eventually("the file is downloaded", || {
             let files = fs::read_dir(self.downloads()).expect("a directory").flatten();
             let path = files.map(|file| file.path()).find(|path| {
                 let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-                name.starts_with(prefix) && name.ends_with(".json")
+                name.starts_with(prefix) && name.ends_with(suffix)
             })?;
             let text = fs::read_to_string(&path).ok().filter(|text| !text.is_empty())?;
             Some((path, text))
@@ -257,5 +276,6 @@ pub(crate) mod keys {
     pub(crate) const DOWN: &str = "\u{e015}";
     pub(crate) const HOME: &str = "\u{e011}";
     pub(crate) const END: &str = "\u{e010}";
+    pub(crate) const PAGE_DOWN: &str = "\u{e00f}";
     pub(crate) const PAGE_UP: &str = "\u{e00e}";
 }

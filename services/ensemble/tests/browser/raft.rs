@@ -160,7 +160,7 @@ fn check_playback_speed(page: &Page) {
 
 fn save_and_open(page: &Page, new_leader: &str) {
     page.click("#save-file");
-    let (path, old) = page.downloaded("ensemble-");
+    let (path, old) = page.downloaded("ensemble-", ".json");
     page.upload("#open-file", &path);
     page.expect_text("#connection", "File ensemble-");
     page.run("document.getElementById('scrubber').focus();", &[]);

@@ -1,6 +1,7 @@
 //! Support for the tests and benchmarks of all systems.
 //!
 //! - [`mod@bench`]: load, measurements and result tables for benchmarks.
+//! - [`browser`], [`http`]: a headless Chromium, and the client that controls it.
 //! - [`checks`]: feeds observations to the checks of a system.
 //! - [`collector`]: receives traces.
 //! - [`commands`]: runs the commands of a system without a terminal.
@@ -12,9 +13,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 pub mod bench;
+pub mod browser;
 pub mod checks;
 pub mod collector;
 pub mod commands;
+pub mod http;
 pub mod peers;
 pub mod process;
 pub mod server;

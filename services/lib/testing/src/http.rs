@@ -8,7 +8,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(360);
 
 /// Sends a request to `host:port`, and returns the status and the body of the response.
-pub(crate) fn request(
+pub fn request(
     address: &str,
     method: &str,
     path: &str,

@@ -16,8 +16,8 @@ use crate::http;
 /// The deadline of a script in the page, in milliseconds. It exceeds that of its conditions.
 const SCRIPT_MS: u64 = 300_000;
 
-/// The page in a browser, which is stopped on drop.
-pub(crate) struct Page {
+/// A browser with one page. It is stopped on drop.
+pub struct Browser {
     driver: Child,
     /// Kept open, because the driver may write to it.
     _output: BufReader<ChildStdout>,
@@ -25,20 +25,20 @@ pub(crate) struct Page {
     session: String,
     /// The browser profile and the downloads.
     directory: TempDir,
-    /// Texts of errors in the browser's log that the test expects.
-    pub(crate) allowed_errors: Vec<&'static str>,
 }
 
 /// An error response of WebDriver.
 #[derive(Debug)]
-pub(crate) struct CommandError {
+pub struct CommandError {
     /// The error code of the WebDriver standard.
-    pub(crate) code: String,
-    message: String,
+    pub code: String,
+    /// The description of the error.
+    pub message: String,
 }
 
-impl Page {
-    pub(crate) fn start() -> Self {
+impl Browser {
+    /// Starts Chromium, or panics.
+    pub fn start() -> Self {
         Self::try_start().unwrap_or_else(|reason| {
             panic!("cannot start Chromium: {reason}; scripts/tools installs it")
         })
@@ -56,15 +56,14 @@ impl Page {
         let port = port(&mut output);
         let address = format!("127.0.0.1:{}", port.as_deref().unwrap_or_default());
         // From here on, an error drops the browser and stops the driver.
-        let (session, allowed_errors) = (String::new(), Vec::new());
-        let mut page =
-            Self { driver, _output: output, address, session, directory, allowed_errors };
+        let session = String::new();
+        let mut browser = Self { driver, _output: output, address, session, directory };
         port.ok_or("chromedriver did not print its port")?;
-        let session = page.try_post("", &page.capabilities());
+        let session = browser.try_post("", &browser.capabilities());
         let session = session.map_err(|error| error.message)?;
         let id = session["sessionId"].as_str().ok_or("chromedriver returned no session id")?;
-        page.session = format!("/{id}");
-        Ok(page)
+        browser.session = format!("/{id}");
+        Ok(browser)
     }
 
     fn capabilities(&self) -> Value {
@@ -82,12 +81,19 @@ impl Page {
         } } })
     }
 
-    pub(crate) fn downloads(&self) -> &std::path::Path {
+    /// Loads a page anew, also if only its fragment differs from the present one.
+    pub fn go_to(&self, url: &str) {
+        self.post("/url", &json!({ "url": "about:blank" }));
+        self.post("/url", &json!({ "url": url }));
+    }
+
+    /// The directory of the downloaded files.
+    pub fn downloads(&self) -> &std::path::Path {
         self.directory.path()
     }
 
     /// Sends a command that may fail.
-    pub(crate) fn try_post(&self, path: &str, body: &Value) -> Result<Value, CommandError> {
+    pub fn try_post(&self, path: &str, body: &Value) -> Result<Value, CommandError> {
         let path = format!("/session{}{path}", self.session);
         let (status, response) =
             http::request(&self.address, "POST", &path, Some(&body.to_string()))
@@ -102,27 +108,27 @@ impl Page {
     }
 
     /// Sends a command that must succeed.
-    pub(crate) fn post(&self, path: &str, body: &Value) -> Value {
+    pub fn post(&self, path: &str, body: &Value) -> Value {
         self.try_post(path, body).unwrap_or_else(|error| panic!("{path} {body}: {error:?}"))
     }
 
     /// Runs a function body in the page and returns its result.
-    pub(crate) fn run(&self, script: &str, arguments: &[Value]) -> Value {
+    pub fn run(&self, script: &str, arguments: &[Value]) -> Value {
         self.post("/execute/sync", &json!({ "script": script, "args": arguments }))
     }
 
     /// Runs a function body that passes its result to its last argument, a callback.
-    pub(crate) fn run_async(&self, script: &str, arguments: &[Value]) -> Value {
+    pub fn run_async(&self, script: &str, arguments: &[Value]) -> Value {
         self.post("/execute/async", &json!({ "script": script, "args": arguments }))
     }
 
     /// Sends a command of the Chrome DevTools Protocol.
-    pub(crate) fn chromium(&self, command: &str, parameters: &Value) -> Value {
+    pub fn chromium(&self, command: &str, parameters: &Value) -> Value {
         self.post("/goog/cdp/execute", &json!({ "cmd": command, "params": parameters }))
     }
 
     /// Returns the errors in the log of the page since the last call.
-    pub(crate) fn take_errors(&self) -> Vec<String> {
+    pub fn take_errors(&self) -> Vec<String> {
         let log = self.post("/se/log", &json!({ "type": "browser" }));
         let entries = log.as_array().expect("a list");
         let severe = entries.iter().filter(|entry| entry["level"] == "SEVERE");
@@ -138,7 +144,7 @@ fn port(output: &mut BufReader<ChildStdout>) -> Option<String> {
     Some(rest.trim_end_matches('.').to_owned())
 }
 
-impl Drop for Page {
+impl Drop for Browser {
     fn drop(&mut self) {
         // A clean shutdown, so that Chromium no longer writes to its profile.
         if !self.session.is_empty() {

@@ -1,0 +1,87 @@
+//! Measures the simulator's page in Chromium: the time of a step, and the frame rate of a large run.
+
+use std::net::Ipv4Addr;
+
+use anyhow::Context as _;
+use serde_json::{Value, json};
+use testing::bench::figures::{Figure, Goal, Section};
+use testing::browser::Browser;
+use tokio::net::TcpListener;
+use tokio::task::spawn_blocking;
+
+const EVENTS: u64 = 10_000;
+const PLAYING_MS: u64 = 5_000;
+
+/// Waits until the run is shown. Returns the milliseconds since the page was requested.
+const OPEN: &str = "
+    const poll = () => document.querySelector('body[data-event]:not([data-loading])')
+      ? arguments[0](performance.now()) : setTimeout(poll, 5);
+    poll();";
+/// Presses a key a hundred times. Returns the milliseconds until each next frame was drawn.
+const STEP: &str = "
+    const [key, done] = arguments;
+    const drawn = () => new Promise((next) => requestAnimationFrame(() => setTimeout(next)));
+    (async () => {
+      const times = [];
+      while (times.length < 100) {
+        const start = performance.now();
+        document.body.dispatchEvent(new KeyboardEvent('keydown', { key, shiftKey: true, bubbles: true }));
+        await drawn();
+        times.push(performance.now() - start);
+      }
+      done(times);
+    })();";
+/// Plays at a tenth of real time. Returns the milliseconds of each frame.
+const PLAY: &str = "
+    const [duration, done] = arguments;
+    const speed = document.getElementById('speed');
+    speed.value = '0.1';
+    speed.dispatchEvent(new Event('change'));
+    document.getElementById('play').click();
+    const [times, start] = [[], performance.now()];
+    let last = start;
+    const frame = () => {
+      times.push(performance.now() - last);
+      last = performance.now();
+      last - start < duration ? requestAnimationFrame(frame) : done(times);
+    };
+    requestAnimationFrame(frame);";
+
+pub(super) async fn measure() -> anyhow::Result<Section> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let address = listener.local_addr()?;
+    let server = tokio::spawn(console::serve_simulator(listener, catalog::SIMULATIONS[0].system));
+    let section = spawn_blocking(move || {
+        let browser = Browser::start();
+        let about = format!("each algorithm with its most nodes, at event {EVENTS} or its last");
+        let mut section = Section::new(format!("Simulator: {about}"), "");
+        for simulation in catalog::SIMULATIONS {
+            let nodes = simulation.parameters.iter().find(|it| it.name == "nodes");
+            let script = nodes.map_or("setup".to_owned(), |it| format!("setup nodes={}", it.max));
+            let link = console::simulator_link(address, simulation.system, Some(("run", &script)));
+            browser.go_to(&format!("{link}&at={EVENTS}"));
+            let name = |what| format!("{} ({script}): {what}", simulation.system);
+            section.add(Figure::new(name("open"), "ms", browser.run_async(OPEN, &[]).as_f64()));
+            for (what, key) in
+                [("step back, p99", "ArrowLeft"), ("step forward, p99", "ArrowRight")]
+            {
+                let time = quantile(&browser.run_async(STEP, &[json!(key)]), 0.99);
+                section.add(Figure::new(name(what), "ms", time).goal(Goal::AtMost(50.0)));
+            }
+            let frame = quantile(&browser.run_async(PLAY, &[json!(PLAYING_MS)]), 0.9);
+            section.add(
+                Figure::new(name("frame while playing, p90"), "ms", frame).goal(Goal::AtMost(34.0)),
+            );
+        }
+        section
+    });
+    let section = section.await.context("the browser has failed");
+    server.abort();
+    section
+}
+
+fn quantile(times: &Value, share: f64) -> Option<f64> {
+    let mut times: Vec<_> = times.as_array()?.iter().filter_map(Value::as_f64).collect();
+    times.sort_by(f64::total_cmp);
+    times.get(((times.len() as f64 - 1.0) * share) as usize).copied()
+}

@@ -1,0 +1,135 @@
+//! The simulator: a lesson of each algorithm, a run of the user's own, a link and an exported file.
+
+use std::fmt::Write as _;
+
+use serde_json::json;
+
+use crate::appearance::inspect;
+use crate::cluster::Cluster;
+use crate::page::{Page, keys};
+
+pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
+    cluster.start_console(&[]);
+    let address = cluster.console.address.clone();
+    page.open(&address);
+    page.visit("raft");
+    page.click("#simulate");
+    page.expect_text("#sentence", "n1, n2, n3, n4 and n5 start");
+    let mut problems = String::new();
+    for simulation in catalog::SIMULATIONS {
+        step_through_lesson(page, &address, simulation, &mut problems);
+    }
+    assert!(problems.is_empty(), "{problems}");
+    take_over(page, &address);
+    open_failed_test(cluster, page, &address);
+    reject_hostile_links(page, &address);
+    export(page, &address);
+}
+
+fn open(page: &Page, address: &str, system: &str, fragment: &str) {
+    page.go_to(&format!("http://{address}/simulate/{system}#{fragment}"));
+    page.expect("body[data-event]:not([data-loading]), #error:not([hidden])");
+}
+
+fn sentence(page: &Page) -> String {
+    page.expect_text("#sentence", "")
+}
+
+/// The page shows the sentences of the lesson's file, forwards and backwards.
+fn step_through_lesson(
+    page: &Page,
+    address: &str,
+    simulation: &stepper::Simulation,
+    problems: &mut String,
+) {
+    let (system, (name, text)) = (simulation.system, simulation.lessons[0]);
+    let sentences = text.lines().filter_map(|line| Some(line.split_once(" ms  ")?.1));
+    let sentences: Vec<_> = sentences.map(|it| it.split(" Bug: ").next().unwrap_or(it)).collect();
+    open(page, address, system, &format!("lesson={name}"));
+    page.expect_text("#chapter-title", "1 of ");
+    for (at, expected) in sentences.iter().enumerate() {
+        page.press(if at == 0 { "" } else { keys::RIGHT });
+        assert_eq!(sentence(page), *expected, "{system} {name}");
+    }
+    for scheme in ["dark", "light"] {
+        let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
+        page.chromium("Emulation.setEmulatedMedia", &json!({ "features": features }));
+        page.run_frames(2);
+        inspect(page, &format!("simulator-{system}-{scheme}"), problems);
+    }
+    for expected in sentences.iter().rev().skip(1) {
+        page.press(keys::LEFT);
+        if sentence(page) != *expected {
+            writeln!(problems, "{system} {name}: going back misses {expected}").expect("a string");
+        }
+    }
+    // Playing stops at the end of a chapter.
+    page.choose("#speed", "Infinity");
+    page.click("#chapter-play");
+    page.expect_text("#chapter-title", "2 of ");
+    page.expect("body:not([data-playing])");
+}
+
+fn take_over(page: &Page, address: &str) {
+    open(page, address, "raft", "lesson=election");
+    page.press(keys::PAGE_DOWN);
+    page.click(".packet .packet-body");
+    page.expect_text("#inspector", "lastLogTerm");
+    page.click("[data-action=drop]");
+    page.expect_text("#sentence", "The network drops PreVote");
+    assert_eq!(page.count(".packet"), 3);
+    page.click("[data-actor=n1] .actor-body");
+    page.click("[data-action=partition]");
+    page.expect_text("#sentence", "A partition separates n1");
+    assert_eq!(page.count(".wall"), 4);
+    page.click("#heal");
+    page.expect_gone(".wall");
+    page.click("[data-action=crash]");
+    page.expect("[data-actor=n1][data-status=down]");
+    page.wait_until("the address has the run", "return location.hash.includes('crash+n1');", &[]);
+    page.reload();
+    page.expect_text("#sentence", "n1 crashes");
+    page.post("/back", &json!({}));
+    page.expect_text("#sentence", "All partitions heal");
+    page.click("#open-setup");
+    page.fill("#setup [name=nodes]", "2");
+    page.click("#setup-start");
+    page.expect_text("#sentence", "n1 and n2 start");
+}
+
+fn open_failed_test(cluster: &Cluster, page: &Page, address: &str) {
+    let output = cluster.sandbox.run(&["test", "raft", "--bug", "read-locally"]);
+    let text = String::from_utf8_lossy(&output.stdout);
+    let fragment = text.split_once("/simulate/raft#").and_then(|(_, rest)| rest.lines().next());
+    open(page, address, "raft", fragment.expect("the test prints a link"));
+    page.expect_text("#end", "Violated: Reads and writes are linearizable");
+    page.expect_text("#recent", "serves a read alone");
+}
+
+fn reject_hostile_links(page: &mut Page, address: &str) {
+    page.allowed_errors.push("status of 422");
+    for (fragment, error) in [
+        ("run=setup+nodes=1000000", "nodes must be 1 to 9"),
+        ("run=setup;<img+src=x+onerror=alert(1)>", "`<img src=x onerror=alert(1)>`: this is no"),
+        ("lesson=none", "There is no lesson none"),
+    ] {
+        open(page, address, "raft", fragment);
+        page.expect_text("#error", error);
+    }
+}
+
+fn export(page: &Page, address: &str) {
+    open(page, address, "raft", "lesson=forgotten-vote");
+    page.click("#export");
+    let (path, _) = page.downloaded("raft-forgotten-vote", ".html");
+    let offline = |is_offline: bool| {
+        let limits = json!({ "offline": is_offline, "latency": 0, "downloadThroughput": -1, "uploadThroughput": -1 });
+        page.chromium("Network.emulateNetworkConditions", &limits);
+    };
+    offline(true);
+    page.go_to(&format!("file://{}", path.display()));
+    page.expect_text("#chapter-title", "1 of 3");
+    page.press(keys::END);
+    page.expect_text("#end", "Violated: Election Safety");
+    offline(false);
+}
