@@ -45,3 +45,10 @@ def test_equivalent_output_matches(documented, printed):
 )
 def test_different_output_does_not_match(documented, printed):
     assert not markdown.output_matches(documented, printed)
+
+
+def test_exact_output_may_differ_only_in_durations():
+    [block] = markdown.blocks("```sh\nrun\n```\n\n```text output exact\nattempt 2 in 50 ms\n```\n")
+    assert block.is_exact
+    assert markdown.output_matches(block.output, "attempt 2 in 1.5 s", is_exact=True)
+    assert not markdown.output_matches(block.output, "attempt 3 in 50 ms", is_exact=True)

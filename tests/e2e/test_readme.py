@@ -115,7 +115,7 @@ class Terminal:
         """Runs a block, and compares its output with the documented one."""
         output = self.run(block.commands, in_terminal=block.output is not None)
         if block.output is not None:
-            matches = markdown.output_matches(block.output, output)
+            matches = markdown.output_matches(block.output, output, is_exact=block.is_exact)
             assert matches, f"{block.commands}\ndocumented:\n{block.output}\nprinted:\n{output}"
 
     @contextlib.contextmanager
