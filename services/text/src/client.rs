@@ -8,7 +8,7 @@ mod compat;
 use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector};
-use chassis::client::{AnyNode, CallError, request};
+use chassis::client::{AnyNode, CallError, request, within};
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_client::TextServiceClient;
 use tokio_stream::StreamExt as _;
@@ -24,6 +24,8 @@ const MAX_RESPONSE_BYTES: usize = 4 * MAX_TEXT_BYTES + 1024;
 #[derive(Clone, Debug)]
 pub struct Client {
     servers: AnyNode,
+    /// The share of the deadline that one server gets, so that a silent one leaves time for others.
+    attempt_timeout: Duration,
 }
 
 impl Client {
@@ -38,7 +40,9 @@ impl Client {
         addresses: &[String],
         deadline: Duration,
     ) -> anyhow::Result<Self> {
-        Ok(Self { servers: AnyNode::new(connector, addresses, deadline)? })
+        let servers = AnyNode::new(connector, addresses, deadline)?;
+        let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+        Ok(Self { servers, attempt_timeout: deadline / count })
     }
 
     /// Reverses a text by grapheme clusters, the characters that a reader sees.
@@ -49,7 +53,7 @@ impl Client {
     pub async fn reverse(&self, text: &str) -> Result<String, CallError> {
         let call = self.servers.call(|channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            fall_back(attempt.reverse(text), attempt.compat_reverse(text)).await
+            self.fall_back(attempt.reverse(text), attempt.compat_reverse(text)).await
         });
         call.await
     }
@@ -62,7 +66,8 @@ impl Client {
     pub async fn split(&self, text: &str, delimiter: &str) -> Result<Vec<String>, CallError> {
         let call = self.servers.call(|channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            fall_back(attempt.split(text, delimiter), attempt.compat_split(text, delimiter)).await
+            self.fall_back(attempt.split(text, delimiter), attempt.compat_split(text, delimiter))
+                .await
         });
         call.await
     }
@@ -75,8 +80,9 @@ impl Client {
     pub async fn are_prime(&self, numbers: &[u64]) -> Result<Vec<bool>, CallError> {
         let call = self.servers.call(|channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            let responses =
-                fall_back(attempt.are_prime(numbers), attempt.compat_are_prime(numbers)).await?;
+            let responses = self
+                .fall_back(attempt.are_prime(numbers), attempt.compat_are_prime(numbers))
+                .await?;
             let (expected, received) = (numbers.len(), responses.get_ref().len());
             if received != expected {
                 let reason = format!("the server sent {received} responses to {expected} numbers");
@@ -86,16 +92,22 @@ impl Client {
         });
         call.await
     }
-}
 
-/// Awaits `call`, and then `compat_call` if the server does not implement the first.
-async fn fall_back<T>(
-    call: impl Future<Output = Result<T, Status>>,
-    compat_call: impl Future<Output = Result<T, Status>>,
-) -> Result<Response<T>, Status> {
-    match call.await {
-        Err(status) if status.code() == Code::Unimplemented => compat_call.await.map(Response::new),
-        result => result.map(Response::new),
+    /// Awaits `call`, and then `compat_call` if the server does not implement the first.
+    async fn fall_back<T>(
+        &self,
+        call: impl Future<Output = Result<T, Status>>,
+        compat_call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<Response<T>, Status> {
+        let attempt = async {
+            match call.await {
+                Err(status) if status.code() == Code::Unimplemented => {
+                    compat_call.await.map(Response::new)
+                }
+                result => result.map(Response::new),
+            }
+        };
+        within(self.attempt_timeout, attempt).await
     }
 }
 
