@@ -1,4 +1,4 @@
-//! Measures the simulator's page in Chromium: the time of a step, and the frame rate of a large run.
+//! Measures the simulator's page in Chromium: the time of a step, and of a frame while it plays.
 
 use std::net::Ipv4Addr;
 
@@ -25,7 +25,8 @@ const STEP: &str = "
       const times = [];
       while (times.length < 100) {
         const start = performance.now();
-        document.body.dispatchEvent(new KeyboardEvent('keydown', { key, shiftKey: true, bubbles: true }));
+        const event = new KeyboardEvent('keydown', { key, shiftKey: true, bubbles: true });
+        document.body.dispatchEvent(event);
         await drawn();
         times.push(performance.now() - start);
       }

@@ -25,7 +25,7 @@ const HELP: &str = "Examples:
 
 The commands of a script, separated by lines or `;`:
   setup nodes=5 seed=7 bug=NAME    always the first; all parameters are optional
-  run 300ms | step 5 | until TEXT  advance by time, by steps, or until a sentence has this text
+  run 300ms | step 5 | until TEXT  advance by time, by steps, or to a sentence with TEXT
   skip 10s [TEXT]                  advance, and show this text instead of the steps
   request n1 WORDS                 send a request to a node
   crash n1 | restart n1 | pause n1 | resume n1 | add | remove n1
@@ -34,7 +34,7 @@ The commands of a script, separated by lines or `;`:
   fire n1 TIMER                    fire an armed timer now
   drop M | duplicate M | deliver M | delay M 50ms    M is a message (m12) or a link (n1 to n2)
 
-Exit codes with --print: 0 the invariants hold; 1 the script is invalid; 3 an invariant is violated";
+Exit codes with --print: 0 the invariants hold; 1 the script is invalid; 3 one is violated";
 
 /// Step through an algorithm in a web page, without starting any node
 ///
@@ -45,7 +45,7 @@ Exit codes with --print: 0 the invariants hold; 1 the script is invalid; 3 an in
 #[command(group = clap::ArgGroup::new("script").args(["lesson", "run", "from"]))]
 pub(crate) struct Arguments {
     /// The algorithm
-    #[arg(value_parser = PossibleValuesParser::new(catalog::SIMULATIONS.iter().map(|it| it.system)))]
+    #[arg(value_parser = systems())]
     system: String,
     /// List the lessons, the parameters and the requests
     #[arg(long, conflicts_with_all = ["script", "port"])]
@@ -103,6 +103,10 @@ pub(super) fn describe_test_run(system: &str, bug: &str, seed: u64) -> Option<St
     Some(format!(
         "Step through it: {link}\n  while the console or `ensemble simulate {system}` runs"
     ))
+}
+
+fn systems() -> PossibleValuesParser {
+    PossibleValuesParser::new(catalog::SIMULATIONS.iter().map(|it| it.system))
 }
 
 fn find(system: &str) -> Option<&'static Simulation> {

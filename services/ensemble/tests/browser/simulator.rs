@@ -123,7 +123,8 @@ fn export(page: &Page, address: &str) {
     page.click("#export");
     let (path, _) = page.downloaded("raft-forgotten-vote", ".html");
     let offline = |is_offline: bool| {
-        let limits = json!({ "offline": is_offline, "latency": 0, "downloadThroughput": -1, "uploadThroughput": -1 });
+        let limits = json!({ "offline": is_offline, "latency": 0,
+            "downloadThroughput": -1, "uploadThroughput": -1 });
         page.chromium("Network.emulateNetworkConditions", &limits);
     };
     offline(true);

@@ -3,36 +3,13 @@
 //! The trace is text for a reader. The journal has the same facts as values, for a program that
 //! draws the run.
 
-use std::fmt::{self, Display};
 use std::time::Duration;
 
 use protocol::{NodeId, Protocol};
 
+use crate::envelope::{Envelope, MessageId};
 use crate::member::Arrival;
 use crate::{Event, Simulator};
-
-/// Identifies a message within one simulation. A duplicate has its own id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MessageId(pub u64);
-
-impl Display for MessageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "m{}", self.0)
-    }
-}
-
-/// A message with its sender and receiver.
-#[derive(Clone, Debug)]
-pub struct Envelope<M> {
-    /// The id of the message.
-    pub id: MessageId,
-    /// The sender.
-    pub from: NodeId,
-    /// The receiver.
-    pub to: NodeId,
-    /// The content.
-    pub message: M,
-}
 
 /// Why a message does not reach its receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

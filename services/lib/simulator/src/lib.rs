@@ -54,7 +54,7 @@
 //!
 //! # Files
 //!
-//! - `lib.rs`: the event queue and the network.
+//! - `lib.rs`, `envelope.rs`: the event queue and the network.
 //! - `fault_profile.rs`, `faults.rs`: which faults happen, and how they are injected.
 //! - `member.rs`, `clock.rs`, `disk.rs`: the state of a node.
 //! - `durability.rs`: syncs, and the loss of records in a crash.
@@ -66,6 +66,7 @@ mod clock;
 mod counts;
 mod disk;
 mod durability;
+mod envelope;
 mod fault_profile;
 mod faults;
 mod journal;
@@ -82,9 +83,10 @@ use rand::{Rng, SeedableRng};
 
 use self::clock::Clock;
 pub use self::counts::Counts;
+pub use self::envelope::{Envelope, MessageId};
 pub use self::fault_profile::{FaultProfile, FaultRate};
 use self::faults::Fault;
-pub use self::journal::{Change, DropReason, Envelope, MessageId, NodeStatus};
+pub use self::journal::{Change, DropReason, NodeStatus};
 use self::member::{Arrival, Crash, Incarnation, Member};
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::disk::Disk;
-use crate::journal::Envelope;
+use crate::envelope::Envelope;
 use protocol::{NodeId, Protocol};
 
 /// A node across its restarts.

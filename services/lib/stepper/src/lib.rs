@@ -27,6 +27,7 @@ mod narrator;
 mod recorder;
 mod script;
 mod session;
+mod words;
 
 use std::ops::Range;
 
@@ -34,12 +35,13 @@ use fault_test::{Workload, catch_panic};
 use serde::Serialize;
 
 pub use self::algorithm::{
-    Algorithm, Label, Observation, Sentence, States, Step, Trigger, Violation, WarmUp, list,
+    Algorithm, Label, Observation, Sentence, States, Step, Trigger, Violation, WarmUp,
 };
 pub use self::event::{Event, Recording};
 pub use self::lesson::{Chapter, Lesson, assert_lessons_match, assert_tests_can_be_opened};
 use self::script::Script;
 pub use self::script::{Parameter, Setup};
+pub use self::words::list;
 
 /// One algorithm in the simulator. The drawing is the script `stage.js` of the system's panel.
 #[derive(Debug, Serialize)]

@@ -10,9 +10,10 @@ use protocol::{NodeId, Protocol};
 use serde_json::value::to_raw_value;
 use simulator::{Change, DropReason, Envelope, MessageId, NodeStatus};
 
-use crate::algorithm::{Algorithm, Sentence, list};
+use crate::algorithm::{Algorithm, Sentence};
 use crate::event::{Event, Position, SentMessage, TimerChange};
 use crate::narrator::Narration;
+use crate::words::list;
 
 /// The approximate size of the events of one response.
 const BYTES_LIMIT: usize = 16 << 20;

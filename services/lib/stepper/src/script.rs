@@ -7,7 +7,7 @@ use serde::Serialize;
 use simulator::FaultProfile;
 
 use crate::Simulation;
-use crate::algorithm::list;
+use crate::words::list;
 
 const BYTES_LIMIT: usize = 64 << 10;
 const COMMANDS_LIMIT: usize = 2_000;

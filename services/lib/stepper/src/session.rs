@@ -13,11 +13,12 @@ use protocol::NodeId;
 use simulator::{Change, NodeStatus, Simulator, Step};
 
 use crate::Simulation;
-use crate::algorithm::{Algorithm, Observation, WarmUp, list};
+use crate::algorithm::{Algorithm, Observation, WarmUp};
 use crate::event::{Position, Recording, ViolationReport};
 use crate::narrator::Narrator;
 use crate::recorder::{Journal, Recorder};
 use crate::script::{Command, Script, Setup, TIME_LIMIT, failure};
+use crate::words::list;
 
 /// The maximum number of events of a run, which the page keeps in memory.
 const EVENTS_LIMIT: usize = 200_000;

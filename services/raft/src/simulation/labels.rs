@@ -38,17 +38,6 @@ pub(super) fn entries(first: u64, last: u64) -> String {
 }
 
 pub(super) fn label(message: &Message) -> Label {
-    let request = |kind, colour, text: &str, fields| Label {
-        kind,
-        colour,
-        text: text.to_owned(),
-        fields,
-        ..Label::default()
-    };
-    let response = |kind, colour, text: &str, fields| Label {
-        is_response: true,
-        ..request(kind, colour, text, fields)
-    };
     match message {
         Message::RequestVote(RequestVote { term, last_log, pre_vote, .. }) => {
             let fields = numbers([
@@ -77,27 +66,7 @@ pub(super) fn label(message: &Message) -> Label {
             ),
             _ => Label { is_routine: true, ..request("Heartbeat", 6, "", append_fields(append)) },
         },
-        Message::AppendEntriesResponse(AppendEntriesResponse { term, outcome, .. }) => {
-            let mut fields =
-                vec![("term", term.0.to_string()), ("success", outcome.is_ok().to_string())];
-            let text = match outcome {
-                Ok(matched) => {
-                    fields.push(("matchIndex", matched.0.to_string()));
-                    format!("✓ {}", matched.0)
-                }
-                Err(mismatch) => {
-                    fields.extend(
-                        mismatch.conflict_term.map(|it| ("conflictTerm", it.0.to_string())),
-                    );
-                    fields.push(("conflictIndex", mismatch.conflict_index.0.to_string()));
-                    "no".to_owned()
-                }
-            };
-            Label {
-                is_routine: outcome.is_ok(),
-                ..response("AppendEntries response", 0, &text, fields)
-            }
-        }
+        Message::AppendEntriesResponse(it) => append_response(it),
         Message::InstallSnapshot(InstallSnapshot {
             term,
             last_included,
@@ -133,6 +102,30 @@ pub(super) fn label(message: &Message) -> Label {
             response("Forwarded response", 1, "response", vec![("content", format!("{message:?}"))])
         }
     }
+}
+
+fn request(kind: &'static str, colour: u8, text: &str, fields: Fields) -> Label {
+    Label { kind, colour, text: text.to_owned(), fields, ..Label::default() }
+}
+
+fn response(kind: &'static str, colour: u8, text: &str, fields: Fields) -> Label {
+    Label { is_response: true, ..request(kind, colour, text, fields) }
+}
+
+fn append_response(AppendEntriesResponse { term, outcome, .. }: &AppendEntriesResponse) -> Label {
+    let mut fields = vec![("term", term.0.to_string()), ("success", outcome.is_ok().to_string())];
+    let text = match outcome {
+        Ok(matched) => {
+            fields.push(("matchIndex", matched.0.to_string()));
+            format!("✓ {}", matched.0)
+        }
+        Err(mismatch) => {
+            fields.extend(mismatch.conflict_term.map(|it| ("conflictTerm", it.0.to_string())));
+            fields.push(("conflictIndex", mismatch.conflict_index.0.to_string()));
+            "no".to_owned()
+        }
+    };
+    Label { is_routine: outcome.is_ok(), ..response("AppendEntries response", 0, &text, fields) }
 }
 
 fn append_fields(append: &AppendEntries) -> Fields {

@@ -35,7 +35,8 @@ pub(super) fn explain(step: &Step) -> Sentence {
             };
             Sentence::new(
                 format!(
-                    "{me} restarts as a follower, and reads term {term}, {vote} and {log} from its disk"
+                    "{me} restarts as a follower, and reads term {term}, {vote} and {log} from \
+                     its disk"
                 ),
                 PERSISTENCE,
             )
@@ -70,7 +71,8 @@ fn on_timeout(step: &Step, timer: Timer) -> Sentence {
             format!(
                 "{me} steps down, because it has not heard from a majority for an election timeout"
             ),
-            "A leader without a majority steps down, so that its clients try another node (dissertation §6.2)",
+            "A leader without a majority steps down, so that its clients try another node \
+             (dissertation §6.2)",
         ),
         Timer::Heartbeat => Sentence::routine(
             format!("{me} sends heartbeats"),
@@ -118,7 +120,8 @@ fn on_message(step: &Step, from: NodeId, message: &Message) -> Sentence {
                 "{me} starts an election for term {} at once, at the request of {from}",
                 step.after.term.0
             ),
-            "A leader hands over by making a follower with a complete log time out (dissertation §3.10)",
+            "A leader hands over by making a follower with a complete log time out (dissertation \
+             §3.10)",
         ),
         Message::TimeoutNow { .. } => {
             Sentence::routine(format!("{me} ignores an old request to take over"), "")
@@ -158,7 +161,8 @@ fn on_request(step: &Step, request: &str, sender: &str) -> Sentence {
     if step.before.last < view.last {
         let rule = match view.change_pending && !step.before.change_pending {
             true => {
-                "Members change one at a time, and a change applies once it is in the log (dissertation §4.1)"
+                "Members change one at a time, and a change applies once it is in the log \
+                 (dissertation §4.1)"
             }
             false => "Only the leader creates entries (§5.3)",
         };

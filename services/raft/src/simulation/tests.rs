@@ -50,7 +50,8 @@ fn script_that_is_cut_at_an_event_repeats_the_run_up_to_it() {
 fn message_can_be_dropped_delayed_duplicated_and_delivered() {
     let arrivals = |action: &str| {
         let script = format!(
-            "setup nodes=3 jitter=0 election_min=900 election_max=900;fire n1 Election;step 1;{action};run 100ms"
+            "setup nodes=3 jitter=0 election_min=900 election_max=900;fire n1 Election;step \
+             1;{action};run 100ms"
         );
         let lines = run(&script);
         let arrivals = lines.lines().filter(|line| line.contains("n2 would"));
@@ -78,7 +79,9 @@ fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() {
         ),
         (
             "persist-after-send",
-            "partition n3;request n1 put x 1;run 14ms;crash n2 after 2;run 16ms;crash n1;restart n2;heal;fire n3 Election;run 100ms".to_owned(),
+            "partition n3;request n1 put x 1;run 14ms;crash n2 after 2;run 16ms;crash n1;restart \
+             n2;heal;fire n3 Election;run 100ms"
+                .to_owned(),
             "Leader Completeness",
         ),
     ] {
@@ -95,7 +98,8 @@ fn invariants_hold_in_runs_with_many_faults() {
         let round = |at: u64| {
             let (one, other) = ((seed + at) % 5 + 1, (seed + 3 * at) % 5 + 1);
             format!(
-                "request n{one} put x {at};partition n{one} n{other};run 40ms;restart n{other};run 350ms;request n{other} get x;request n{one} snapshot;heal;run 90ms"
+                "request n{one} put x {at};partition n{one} n{other};run 40ms;restart \
+                 n{other};run 350ms;request n{other} get x;request n{one} snapshot;heal;run 90ms"
             )
         };
         let rounds: Vec<_> = (0..8).map(round).collect();

@@ -7,9 +7,10 @@ use protocol::{NodeId, RequestId};
 use simulator::MessageId;
 
 use super::{Session, locked};
-use crate::algorithm::{Algorithm, list};
+use crate::algorithm::Algorithm;
 use crate::recorder::timer_name;
 use crate::script::{Action, MessageAction, Messages};
+use crate::words::list;
 
 impl<A: Algorithm> Session<A> {
     /// Executes an action, and returns its sentence.

@@ -10,7 +10,8 @@ const PRE_VOTE: &str =
     "A node raises its term only if a majority would vote for it (pre-vote, dissertation §9.6)";
 const ONE_VOTE: &str = "A node votes once per term, and stores its vote before it responds (§5.2)";
 const MAJORITY: &str = "A candidate with the votes of a majority becomes leader (§5.2)";
-const RESTRICTION: &str = "A node votes only for a log that ends in a later term than its own, or in the same term and is at least as long (§5.4.1)";
+const RESTRICTION: &str = "A node votes only for a log that ends in a later term than its own, or \
+    in the same term and is at least as long (§5.4.1)";
 const LIVE_LEADER: &str = "A node that has just heard from a leader votes for no other (§6)";
 
 pub(super) fn on_timeout(step: &Step) -> Sentence {
@@ -27,7 +28,8 @@ pub(super) fn on_timeout(step: &Step) -> Sentence {
         (_, "follower") => Sentence::routine(format!("{me} times out, but is no voter"), ""),
         ("candidate", _) => Sentence::new(
             format!(
-                "{me} times out without a majority in term {}, and asks the others whether they would vote for it in term {next}",
+                "{me} times out without a majority in term {}, and asks the others whether they \
+                 would vote for it in term {next}",
                 view.term.0
             ),
             "After a split vote, random timeouts let one candidate go first (§5.2)",
@@ -38,7 +40,8 @@ pub(super) fn on_timeout(step: &Step) -> Sentence {
         ),
         (_, _) => Sentence::new(
             format!(
-                "{me} times out without a leader, and asks the others whether they would vote for it in term {next}"
+                "{me} times out without a leader, and asks the others whether they would vote for \
+                 it in term {next}"
             ),
             PRE_VOTE,
         ),
@@ -108,14 +111,16 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: RequestVoteRespon
     match (before.role, after.role) {
         ("candidate", "leader") => Sentence::new(
             format!(
-                "{me} has the votes of {}, a majority of {voters}, and becomes leader of term {term}",
+                "{me} has the votes of {}, a majority of {voters}, and becomes leader of term \
+                 {term}",
                 list(votes)
             ),
             MAJORITY,
         ),
         ("pre_candidate", "candidate") => Sentence::new(
             format!(
-                "{me} could win, so it starts term {term} as a candidate, votes for itself, and requests votes"
+                "{me} could win, so it starts term {term} as a candidate, votes for itself, and \
+                 requests votes"
             ),
             "A candidate raises its term and votes for itself (§5.2)",
         ),

@@ -12,8 +12,10 @@ use crate::simulation::labels::entries;
 
 const CONSISTENCY: &str =
     "A follower accepts entries only if its log has the entry before them (§5.3)";
-const COMMIT: &str = "An entry of the leader's own term is committed once a majority has it, and so are all before it (§5.3, §5.4.2)";
-const OWN_TERM: &str = "A leader never commits an entry of an earlier term by counting its copies: a node whose log ends in a later term could still be elected and overwrite it (§5.4.2)";
+const COMMIT: &str = "An entry of the leader's own term is committed once a majority has it, and \
+    so are all before it (§5.3, §5.4.2)";
+const OWN_TERM: &str = "A leader never commits an entry of an earlier term by counting its \
+    copies: a node whose log ends in a later term could still be elected and overwrite it (§5.4.2)";
 
 pub(super) fn on_flush(step: &Step) -> Sentence {
     let me = step.node;
@@ -90,7 +92,8 @@ pub(super) fn on_append_entries(step: &Step, from: NodeId, request: &AppendEntri
         rule = CONSISTENCY;
         if first <= before.last.0 {
             clauses.push(format!("deletes its conflicting {}", entries(first, before.last.0)));
-            rule = "The leader's log wins: a follower deletes a conflicting entry and all after it (§5.3)";
+            rule = "The leader's log wins: a follower deletes a conflicting entry and all after \
+                it (§5.3)";
         }
         clauses.push(format!("appends {} from {from}", entries(first, last)));
     }
@@ -153,7 +156,8 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: AppendEntriesResp
         Some(entry) if voters < 2 * holders => {
             let (its_term, term) = (entry.term.0, after.term.0);
             let text = format!(
-                "{count}, but does not commit it: the entry is of term {its_term}, and {me} leads term {term}"
+                "{count}, but does not commit it: the entry is of term {its_term}, and {me} leads \
+                 term {term}"
             );
             Sentence::new(text, OWN_TERM)
         }
@@ -182,7 +186,8 @@ fn on_mismatch(step: &Step, from: NodeId) -> Sentence {
             "{me} moves the next index of {from} back to {}, and sends from there",
             request.prev_log.index.0 + 1
         ),
-        "After a rejection the leader goes back until the logs match, by a whole term at a time (§5.3)",
+        "After a rejection the leader goes back until the logs match, by a whole term at a time \
+         (§5.3)",
     )
 }
 
