@@ -6,7 +6,7 @@ import { Flights, edge } from "/page/flights.js";
 import { age, count, truncate, some, words } from "/page/format.js";
 import { Links } from "/page/links.js";
 import { Log, legend, logLegend } from "./log.js";
-import { links, nodesOf } from "/page/state.js";
+import { isPartitioned, links, nodesOf } from "/page/state.js";
 import { Timeline } from "./timeline.js";
 import { leaderOf, inferMessages, isCandidate, viewOf, votersOf } from "./terms.js";
 import { Timers } from "./timers.js";
@@ -167,7 +167,9 @@ export class Drawing {
       const hasElection = messages.some(([kind]) => kind === "request-vote");
       for (const [kind, from, to, label] of messages) {
         const [a, b] = [this.places.get(from), this.places.get(to)];
-        if (!a || !b) continue;
+        const ends = [from, to].map((key) => nodes.find((node) => node.key === key));
+        // A message is only inferred, so it may have come from another node.
+        if (!a || !b || isPartitioned(...ends)) continue;
         const [delay, lasts] = FLIGHTS[kind];
         const after = !hasElection ? 0 : kind === "entry" ? ELECTION_MS : delay;
         this.flights.launch({

@@ -189,6 +189,9 @@ impl<A: Algorithm> Session<A> {
         self.recorder.is_skipping = true;
         let result = work(self);
         self.recorder.is_skipping = false;
+        if matches!(result, Err(Stop::Enough)) {
+            return result;
+        }
         self.finish_command(if result.is_ok() { text } else { self.recorder.last_text.clone() });
         result
     }

@@ -47,6 +47,16 @@ fn script_that_is_cut_at_an_event_repeats_the_run_up_to_it() {
 }
 
 #[test]
+fn parts_of_a_run_fit_together_wherever_they_end() {
+    let script = "setup;step 3;skip 500ms;crash n1;skip 10ms";
+    let whole = events(script, 0, 12);
+    for end in 0..10 {
+        let part = events(script, 0, end);
+        assert_eq!(part[..], whole[..part.len()], "{end}");
+    }
+}
+
+#[test]
 fn message_can_be_dropped_delayed_duplicated_and_delivered() {
     let arrivals = |action: &str| {
         let script = format!(
