@@ -1,5 +1,6 @@
-// Draws each transfer as it runs: its progress, and its rate, window and losses over time.
+// Draws each transfer as it runs: its bytes and losses over time, and its rate and window.
 
+import { Sequence, sequenceLegend } from "./sequence.js";
 import { Keyed, element, set, svg } from "/page/dom.js";
 import { bytes, count } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
@@ -14,11 +15,12 @@ export class Drawing {
     this.rows = new Keyed(
       element("div.stack#transfers"),
       () => new Row(),
-      (row, view) => row.update(view),
+      (row, view) => row.update(view, this.now),
     ).inOrder();
     this.none = element("p.soft", "No transfer has run yet. Start one with ");
     this.none.append(element("code", "ensemble transfer put FILE"), ".");
-    this.element = element("div", this.none, this.rows.parent);
+    this.legend = sequenceLegend({ hasPackets: false });
+    this.element = element("div.stack", this.none, this.rows.parent, this.legend);
   }
 
   update(app, jumped) {
@@ -29,7 +31,9 @@ export class Drawing {
       const all = [...list(view.transfers), ...list(view.recent)].map(record);
       return all.map((each) => [`${node.key} ${text(each.id)}`, each]);
     });
+    this.now = app.now;
     this.rows.show(transfers);
+    this.legend.hidden = transfers.length === 0;
     this.none.hidden = transfers.length > 0;
   }
 }
@@ -43,23 +47,25 @@ class Row {
     this.facts = element("p.soft.numbers");
     this.window = line("window");
     this.rate = line("rate");
-    this.losses = svg("g", { stroke: "var(--bad)" });
+    this.sequence = new Sequence();
     this.chart = svg(
       "svg",
       { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, width: WIDTH, height: HEIGHT, role: "img" },
       this.window,
       this.rate,
-      this.losses,
     );
-    this.node = element("section", this.title, this.bar, this.facts, this.chart);
+    this.charts = element("div.sequences", this.sequence.element, this.chart);
+    this.node = element("section", this.title, this.bar, this.facts, this.charts);
   }
 
-  update(view) {
+  update(view, now) {
     const [done, size] = [number(view.done), number(view.size)];
     const isRunning = view.state === "running";
     const last = this.samples.at(-1);
-    if (isRunning && last?.done !== done) {
+    this.began ??= now;
+    if ((isRunning || last) && last?.done !== done) {
       this.samples.push({
+        time: now - this.began,
         done,
         rate: number(view.rate),
         window: number(view.cwnd),
@@ -78,11 +84,13 @@ class Row {
       (number(view.max_datagram_size) > 0
         ? ` · datagrams of ${number(view.max_datagram_size)} bytes`
         : "");
-    this.draw();
+    this.draw(size);
   }
 
-  /** Each curve fills the height of the chart. A tick at the bottom marks a packet loss. */
-  draw() {
+  /** The rate and the window each fill the height of their chart. */
+  draw(size) {
+    this.charts.hidden = this.samples.length < 2;
+    if (this.charts.hidden) return;
     const points = (name) => {
       const max = Math.max(1, ...this.samples.map((sample) => sample[name]));
       return this.samples
@@ -91,12 +99,10 @@ class Row {
     };
     set(this.rate, { points: points("rate") });
     set(this.window, { points: points("window") });
-    const lost = this.samples.flatMap((sample, at) =>
-      at > 0 && sample.lost > this.samples[at - 1].lost ? [`M${xOf(at)} ${HEIGHT}v-8`] : [],
-    );
-    this.losses.replaceChildren(svg("path", { d: lost.join("") }));
-    this.chart.toggleAttribute("hidden", this.samples.length < 2);
-    set(this.chart, { "aria-label": "Rate and window over time, with the losses below" });
+    set(this.chart, { "aria-label": "Rate and window over time" });
+    const progress = this.samples.map(({ time, done }) => [time, done]);
+    const losses = progress.filter((_, at) => this.samples[at].lost > this.samples[at - 1]?.lost);
+    this.sequence.update({ size, from: progress[0][0], to: progress.at(-1)[0], progress, losses });
   }
 }
 

@@ -11,6 +11,7 @@
 //! | `client.rs`, `addresses.rs`, `commands.rs` | `ensemble transfer …` |
 //! | `checks.rs`, `panel/` | its guarantees and its panel in the console |
 //! | `workload.rs` | the workload of `ensemble test transfer`, its checkers and injected bugs |
+//! | `simulation.rs`, `lessons/` | `ensemble simulate transfer` |
 
 mod addresses;
 mod checks;
@@ -22,6 +23,7 @@ mod files;
 mod partial;
 mod role;
 mod server;
+mod simulation;
 mod socket;
 mod source;
 mod wire;
@@ -31,6 +33,7 @@ use command::Panel;
 
 pub use self::commands::COMMANDS;
 pub use self::role::{ROLES, SERVER};
+pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
 /// The panel in the console.
@@ -38,6 +41,10 @@ pub static PANEL: Panel = Panel {
     system: "transfer",
     title: "Transfer",
     about: "Sends files over UDP: the window, the rate and the losses of each transfer as it runs.",
-    scripts: &[("transfer.js", include_str!("../panel/transfer.js"))],
+    scripts: &[
+        ("transfer.js", include_str!("../panel/transfer.js")),
+        ("sequence.js", include_str!("../panel/sequence.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
     checks: checks::all,
 };

@@ -1,10 +1,10 @@
 //! The workload of `ensemble test transfer`: clients upload and download a few files, by both
 //! protocols, and interrupt and resume some of the transfers.
 
-mod bugs;
-mod checkers;
+pub(crate) mod bugs;
+pub(crate) mod checkers;
 mod legacy;
-mod simulated;
+pub(crate) mod simulated;
 
 use std::fs::{self, File};
 use std::io::Write as _;

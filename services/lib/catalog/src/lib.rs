@@ -32,7 +32,7 @@ pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 pub static WARNINGS: &[Warnings] = &[tasks::warnings];
 
 /// The systems whose algorithm can be stepped through in the simulator.
-pub static SIMULATIONS: &[&Simulation] = &[&raft::SIMULATION];
+pub static SIMULATIONS: &[&Simulation] = &[&raft::SIMULATION, &transfer::SIMULATION];
 
 systems! {
     overlay,

@@ -11,20 +11,26 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "acknowledge-early",
         about: "The server acknowledges a file before it has synced and renamed it",
-        run: |seed| {
-            let (effects, cause) = (acknowledge_early, describe_early_acknowledgement);
-            simulate::<OneFile>(seed, Mutation { effects, cause, ..Mutation::default() })
-        },
+        run: |seed| simulate::<OneFile>(seed, mutation("acknowledge-early")),
     },
     InjectedBug {
         name: "ignore-hash",
         about: "The server stores a file without comparing its hash with that of the client",
-        run: |seed| {
-            let (input, cause) = (ignore_hash, describe_ignored_hash);
-            simulate::<OneFile>(seed, Mutation { input, cause, ..Mutation::default() })
-        },
+        run: |seed| simulate::<OneFile>(seed, mutation("ignore-hash")),
     },
 ];
+
+/// The change that one of the [`BUGS`] makes to the algorithm.
+pub(crate) fn mutation(bug: &str) -> Mutation<Node> {
+    let none = Mutation::default();
+    match bug {
+        "acknowledge-early" => {
+            Mutation { effects: acknowledge_early, cause: describe_early_acknowledgement, ..none }
+        }
+        "ignore-hash" => Mutation { input: ignore_hash, cause: describe_ignored_hash, ..none },
+        _ => unreachable!("{bug} is not among the bugs"),
+    }
+}
 
 /// Sends `Stored` instead of the empty `Ack`, which only says that `Fin` has arrived.
 fn acknowledge_early(node: &Node, mut effects: Vec<Effect<Node>>) -> Vec<Effect<Node>> {

@@ -11,7 +11,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 /// The response to a download if the server does not have the file.
-pub(super) const MISSING: &str = "missing";
+pub(crate) const MISSING: &str = "missing";
 /// The error of a transfer that its client has interrupted on purpose.
 pub(super) const INTERRUPTED: &str = "interrupted on purpose";
 /// The values of the field `protocol` of an operation.
@@ -21,7 +21,7 @@ pub(super) const STOP_AND_WAIT: &str = "stop-and-wait";
 const LONG_FAULT_US: u64 = 10_000_000;
 
 /// Returns a short hash of a content. It is not the hash that the protocol uses.
-pub(super) fn hash(content: &[u8]) -> String {
+pub(crate) fn hash(content: &[u8]) -> String {
     digest(&SHA256, content).as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

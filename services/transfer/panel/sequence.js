@@ -1,0 +1,80 @@
+// The time-sequence diagram of one transfer: the bytes of the file over time.
+
+import { element, set, svg, unit, widthOf } from "/page/dom.js";
+import { age, count } from "/page/format.js";
+
+/** A chart with more packets has no room for their numbers. */
+const LABELS_LIMIT = 14;
+
+export class Sequence {
+  constructor() {
+    this.picture = svg("svg.sequence", {
+      role: "img",
+      "aria-label": "The bytes of the file over time, with losses and repetitions",
+    });
+    this.element = element("div", this.picture);
+  }
+
+  /**
+   * Draws a file of `size` bytes between the times `from` and `to`, in milliseconds.
+   * - `progress`: the bytes that have arrived in order, as [time, bytes].
+   * - `losses`: lost datagrams whose bytes are not known, as [time, bytes].
+   * - `packets`: {sent, ended, offset, length, label, isLost, isRepeated}.
+   */
+  update({ size, from, to, progress, losses, packets = [] }) {
+    const rem = unit();
+    const [width, height] = [Math.max(rem * 10, widthOf(this.element)), rem * 11];
+    const [left, right, top, bottom] = [rem * 3.8, width - rem, rem * 0.6, height - rem * 1.3];
+    const x = (time) => left + ((right - left) * (time - from)) / (to - from || 1);
+    const y = (bytes) => bottom - ((bottom - top) * bytes) / (size || 1);
+    const cross = (time, bytes) =>
+      svg("path.sequence-loss", { d: `M${x(time) - 4} ${y(bytes) - 4}l8 8m0 -8l-8 8` });
+    const tick = (at, anchor, words) => svg("text", { ...at, "text-anchor": anchor }, words);
+    const [ticksX, ticksY] = [left - rem * 0.3, height - rem * 0.2];
+    const steps = progress.map(([time, bytes], at) =>
+      at === 0 ? `M${x(time)} ${y(bytes)}` : `H${x(time)}V${y(bytes)}`,
+    );
+    const bar = ({ sent, ended, offset, length, label, isLost, isRepeated }) => {
+      const [middle, thickness] = [offset + length / 2, (y(offset) - y(offset + length)) * 0.7];
+      const hasLabel = packets.length <= LABELS_LIMIT && !isRepeated && thickness > rem * 0.55;
+      return [
+        svg("path.sequence-packet", {
+          d: `M${x(sent)} ${y(middle)}H${Math.max(x(ended), x(sent) + 2)}`,
+          "stroke-width": Math.max(1, Math.min(thickness, rem * 0.8)),
+          "data-kind": isLost ? "lost" : isRepeated ? "repeated" : "first",
+        }),
+        isLost ? cross(ended, middle) : [],
+        hasLabel && x(sent) - left > rem * 0.45 * (label.length + 1)
+          ? tick({ x: x(sent) - 3, y: y(middle), dy: "0.35em" }, "end", label)
+          : [],
+      ];
+    };
+    set(this.picture, { viewBox: `0 0 ${width} ${height}`, height });
+    this.picture.replaceChildren(
+      svg("path.sequence-axes", { d: `M${left} ${top}V${bottom}H${right}` }),
+      tick({ x: ticksX, y: top, dy: "0.35em" }, "end", decimalBytes(size)),
+      tick({ x: ticksX, y: bottom, dy: "0.35em" }, "end", "0"),
+      tick({ x: left, y: ticksY }, "start", duration(from)),
+      tick({ x: right, y: ticksY }, "end", duration(to)),
+      svg("path.sequence-progress", { d: steps.join("") }),
+      ...packets.flatMap(bar).flat(),
+      ...losses.map(([time, bytes]) => cross(time, bytes)),
+    );
+  }
+}
+
+const decimalBytes = (size) => (size < 1e6 ? `${count(size / 1000)} kB` : `${count(size)}B`);
+
+export const duration = (ms) => (ms < 10_000 ? `${Math.round(ms)} ms` : age(ms));
+
+export function sequenceLegend({ hasPackets }) {
+  const packet = (kind, words) =>
+    element("li", element("i.swatch.block.sequence-packet", { "data-kind": kind }), words);
+  return element(
+    "ul.legend",
+    { "aria-label": "Legend" },
+    hasPackets && [packet("first", "data on its way"), packet("repeated", "sent again")],
+    element("li", element("b.sequence-loss", "×"), "lost"),
+    element("li", element("i.swatch.line-progress"), "received in order"),
+  );
+}

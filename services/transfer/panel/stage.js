@@ -1,0 +1,125 @@
+// The file transfer in the simulator: the clients face the server, and the newest transfer of each
+// has a time-sequence diagram. All diagrams have the same scale of time.
+
+import { Sequence, duration, sequenceLegend } from "./sequence.js";
+import { Keyed, element, setText } from "/page/dom.js";
+
+const SERVER = "n1";
+/** The diagrams show the transfers of this many events. */
+const EVENTS_LIMIT = 5000;
+
+const protocolOf = (transfer) => (transfer.is_stop_and_wait ? "stop-and-wait" : "window");
+
+export function describe({ name, state }) {
+  if (name === SERVER)
+    return {
+      role: "server",
+      detail: state.file ? `file of ${state.file / 1000} kB` : "no file",
+      colour: 2,
+    };
+  const transfer = state.transfers.at(-1);
+  if (!transfer) return { role: "client" };
+  const detail =
+    transfer.in_flight > 0 ? `${transfer.in_flight} B in flight` : `${transfer.done} B done`;
+  return { role: protocolOf(transfer), detail, colour: transfer.is_stop_and_wait ? 3 : 0 };
+}
+
+export function place(nodes, { width, height, rem }) {
+  const clients = nodes.filter((node) => node.name !== SERVER);
+  const y = (at) => (height * (at + 0.5)) / clients.length;
+  return new Map([
+    [SERVER, { x: width - rem * 4, y: height / 2, side: "below" }],
+    ...clients.map((node, at) => [node.name, { x: rem * 10.5, y: y(at), side: "left" }]),
+  ]);
+}
+
+export class Details {
+  constructor() {
+    this.charts = new Keyed(element("div.sequences"), makeChart, (chart, transfer) => {
+      setText(chart.title, transfer.title);
+      chart.sequence.update(transfer);
+    }).inOrder();
+    this.none = element("p.soft", "Click a client and send it a request to start a transfer.");
+    const legend = sequenceLegend({ hasPackets: true });
+    this.element = element("div", this.none, this.charts.parent, legend);
+  }
+
+  update(scene) {
+    const transfers = [...newestTransfers(scene)].sort(([a], [b]) => a.localeCompare(b));
+    const longest = Math.max(scene.latency / 250, ...transfers.map(([, it]) => it.took));
+    // The axis grows in steps, so that the picture rests in between.
+    const magnitude = 10 ** Math.floor(Math.log10(longest));
+    const to = magnitude * [1, 2, 3, 4, 6, 8, 10].find((it) => longest <= it * magnitude);
+    this.charts.show(
+      transfers.map(([name, it]) => {
+        const title = `${name}, ${protocolOf(it)}: ${it.outcome ?? "running for"} ${duration(it.took)}`;
+        return [name, { ...it, title, from: 0, to }];
+      }),
+    );
+    this.none.hidden = transfers.length > 0;
+  }
+}
+
+function makeChart() {
+  const [title, sequence] = [element("h3"), new Sequence()];
+  return { node: element("section", title, sequence.element), title, sequence };
+}
+
+/** The newest transfer of each client by its name. Times are milliseconds since it began. */
+function newestTransfers(scene) {
+  const transfers = new Map();
+  const events = scene.run.events.slice(Math.max(0, scene.index - EVENTS_LIMIT), scene.index + 1);
+  for (const event of events) {
+    for (const [name, state] of Object.entries(event.states ?? {}))
+      addState(transfers, name, state, event.at);
+    for (const message of event.sent ?? []) addMessage(transfers, message, scene);
+    for (const [name, status] of Object.entries(event.statuses ?? {}))
+      if (status === "down") end(transfers.get(name), "crashed after", event.at);
+  }
+  for (const transfer of transfers.values()) {
+    end(transfer, null, scene.time);
+    transfer.progress.push([transfer.took, transfer.progress.at(-1)[1]]);
+  }
+  return transfers;
+}
+
+const since = (transfer, time) => (time - transfer.began) / 1000;
+
+function end(transfer, outcome, time) {
+  if (transfer && !transfer.outcome)
+    Object.assign(transfer, { outcome, took: since(transfer, time) });
+}
+
+function addState(transfers, name, state, time) {
+  const [own, known] = [state.transfers.findLast((it) => it.is_client), transfers.get(name)];
+  if (known && !state.transfers.some((it) => it.is_client && it.port === known.port))
+    end(known, state.succeeded === known.port ? "done after" : "failed after", time);
+  // The ports of a node count up.
+  if (own && (!known || known.outcome === "crashed after" || BigInt(known.port) < BigInt(own.port)))
+    transfers.set(name, { ...own, began: time, progress: [[0, 0]], losses: [], packets: [] });
+  for (const side of state.transfers.filter((it) => !it.is_sender)) {
+    const transfer = transfers.get(side.is_client ? name : `n${side.peer}`);
+    if (transfer?.port !== side.port || transfer.outcome) continue;
+    transfer.size = side.size;
+    transfer.progress.push([since(transfer, time), side.done]);
+  }
+}
+
+function addMessage(transfers, message, { run, index, time }) {
+  const fields = Object.fromEntries(message.fields);
+  const transfer = transfers.get(message.from === SERVER ? message.to : message.from);
+  if (transfer?.port !== fields["client's port"] || transfer.outcome || message.is_routine) return;
+  const fate = run.fates.get(message.id);
+  const hasEnded = fate?.index <= index;
+  const isLost = Boolean(message.dropped || (hasEnded && fate.dropped));
+  const endedAt = hasEnded ? fate.at : message.dropped ? message.sent : time;
+  const [sent, ended] = [since(transfer, message.sent), since(transfer, endedAt)];
+  if (!fields.length) {
+    if (isLost) transfer.losses.push([ended, transfer.progress.at(-1)[1]]);
+    return;
+  }
+  const [offset, length] = [Number(fields.offset), Number(fields.length)];
+  const isRepeated = offset < (transfer.sentEnd ?? 0);
+  transfer.sentEnd = Math.max(transfer.sentEnd ?? 0, offset + length);
+  transfer.packets.push({ sent, ended, offset, length, label: message.text, isLost, isRepeated });
+}
