@@ -29,6 +29,18 @@ export function graph(nodes, width, unit) {
     byParent(layer, nodes).forEach((node, index) => positions.set(node.key, rowPositions[index]));
     y = rowPositions.at(-1).y + card.height + unit * 4.2;
   }
+  const height = y - unit * 4.2 + unit * 0.8 - card.height / 2;
+  return { width, height, card, positions, edges: edgesOf(nodes) };
+}
+
+/** Whether a node counts its neighbour as down. */
+export const seesDown = (from, to) =>
+  list(record(from.view).neighbours).some(
+    (each) => Array.isArray(each) && text(each[0]) === to.name && each[1] === false,
+  );
+
+/** The pairs of neighbours, by a name such as "A–B". */
+export function edgesOf(nodes) {
   const nodesByName = new Map(nodes.map((node) => [node.name, node]));
   const edges = new Map();
   for (const node of nodes) {
@@ -40,7 +52,7 @@ export function graph(nodes, width, unit) {
       edges.set(id, [node.name < other.name ? node : other, node.name < other.name ? other : node]);
     }
   }
-  return { width, height: y - unit * 4.2 + unit * 0.8 - card.height / 2, card, positions, edges };
+  return edges;
 }
 
 /** Orders the nodes of a layer like their parents, so that fewer edges cross. */

@@ -5,7 +5,7 @@ import { fetchJson } from "/page/http.js";
 import { Keyed, badge, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { count, truncate, words } from "/page/format.js";
 import { Flights } from "/page/flights.js";
-import { graph } from "./graph.js";
+import { graph, seesDown } from "./graph.js";
 import { extent, path, tree } from "/page/spans.js";
 import { activeFaults, nodesOf, roleOf, isPartitioned } from "/page/state.js";
 import { clamp, list, number, record, text } from "/page/values.js";
@@ -156,10 +156,6 @@ export class Drawing {
     Object.assign(shapes, { one, other, a });
     if (!a || !b) return;
     set(shapes.line, { x1: a.x, y1: a.y, x2: b.x, y2: b.y });
-    const seesDown = (from, to) =>
-      list(record(from.view).neighbours).some(
-        (each) => Array.isArray(each) && text(each[0]) === to.name && each[1] === false,
-      );
     const isDown =
       seesDown(one, other) ||
       seesDown(other, one) ||

@@ -11,6 +11,7 @@ mod graph;
 mod lint;
 mod role;
 mod service;
+mod simulation;
 pub mod work;
 mod workload;
 
@@ -19,6 +20,7 @@ use command::Panel;
 use self::checks::OverlayChecks;
 pub use self::commands::COMMANDS;
 pub use self::role::{LEADER, ROLES, TEAM_LEADER, WORKER};
+pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
 /// Limits a payload, in bytes.
@@ -35,6 +37,7 @@ pub static PANEL: Panel = Panel {
     scripts: &[
         ("overlay.js", include_str!("../panel/overlay.js")),
         ("graph.js", include_str!("../panel/graph.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
     ],
     checks: || Box::<OverlayChecks>::default(),
 };

@@ -1,8 +1,9 @@
 //! The workload of `ensemble test overlay`: clients send work to the leader. Each request must get
 //! a correct response, from which only faulty processes are missing.
 
-mod bugs;
+pub(crate) mod bugs;
 mod checkers;
+pub(crate) mod simulated;
 
 use std::time::Duration;
 

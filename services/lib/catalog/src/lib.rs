@@ -32,7 +32,8 @@ pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 pub static WARNINGS: &[Warnings] = &[tasks::warnings];
 
 /// The systems whose algorithm can be stepped through in the simulator.
-pub static SIMULATIONS: &[&Simulation] = &[&raft::SIMULATION, &transfer::SIMULATION];
+pub static SIMULATIONS: &[&Simulation] =
+    &[&raft::SIMULATION, &overlay::SIMULATION, &transfer::SIMULATION];
 
 systems! {
     overlay,

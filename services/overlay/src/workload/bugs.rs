@@ -1,19 +1,23 @@
 //! The bugs that `ensemble test overlay --bug NAME` injects in the simulator.
 
 use std::convert::Infallible;
-use std::sync::LazyLock;
 use std::time::Duration;
 
-use fault_test::{FaultProfile, InjectedBug, Model, Mutation, Outcome, Run, simulate};
+use fault_test::{
+    FaultProfile, InjectedBug, Model, Mutation, Outcome, Run, SharedObserver, Steppable, simulate,
+};
 use overlay_protocol::{
-    Config, Event, Message, Missing, Notification, Operation, Overlay, Part, Reason, Request, Task,
-    Team, Teams, Timer, Topology,
+    Config, Event, Message, Missing, Notification, Operation, Part, Reason, Task, Team, Teams,
 };
 use protocol::{Effect, Input, NodeId, Protocol as _, RequestId, Trace};
-use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
+
+use super::simulated::{Node, NodeTimer, TOPOLOGY, name};
+
+/// The bug that is in the configuration of the nodes, and not in a mutation.
+pub(crate) const OLD_CONFIGURATION: &str = "old-configuration";
 
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
@@ -24,67 +28,99 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "stay-down",
         about: "A process ignores the heartbeats of a neighbour that it has marked as down",
-        run: |seed| {
-            let mutation =
-                Mutation { input: ignore_heartbeats, cause: marks_as_down, ..Mutation::default() };
-            run::<false>(seed, mutation)
-        },
+        run: |seed| run::<false>(seed, mutation("stay-down")),
     },
     InjectedBug {
-        name: "old-configuration",
+        name: OLD_CONFIGURATION,
         about: "The leader of the pink team has a configuration without the worker F",
-        run: |seed| run::<true>(seed, Mutation { cause: omits_worker, ..Mutation::default() }),
+        run: |seed| run::<true>(seed, mutation(OLD_CONFIGURATION)),
     },
 ];
 
 /// The deadline of each request.
 const DEADLINE: Duration = Duration::from_millis(400);
 
-fn no_deadline(seed: u64) -> Run {
-    let effects = |_: &Overlay, mut effects: Vec<Effect<Overlay>>| {
-        effects.retain(|effect| !matches!(effect, Effect::Arm(Timer::Expire(_), _)));
-        effects
-    };
-    let mut run = run::<false>(seed, Mutation { effects, ..Mutation::default() });
-    // The cause is a step that does not happen.
-    let requests = run.history.operations.iter();
-    let lost = requests.filter(|request| matches!(request.outcome, Outcome::Unknown(_)));
-    if let Some(began) = lost.map(|request| Duration::from_micros(request.began_us)).next() {
-        let start = "a request begins, and no process sets a timer for its deadline";
-        let end = "the deadline passes unnoticed: the partition has lost a message, but was too \
-                   short for the heartbeats to show it";
-        run.causes.extend([(began, start.to_owned()), (began + DEADLINE, end.to_owned())]);
+/// The change that one of the [`BUGS`] makes to the algorithm.
+pub(crate) fn mutation(bug: &str) -> Mutation<Node> {
+    let none = Mutation::default();
+    match bug {
+        "no-deadline" => Mutation { effects: remove_deadlines, cause: sets_no_timer, ..none },
+        "stay-down" => Mutation { input: ignore_heartbeats, cause: marks_as_down, ..none },
+        OLD_CONFIGURATION => Mutation { cause: omits_worker, ..none },
+        _ => unreachable!("{bug} is not among the bugs"),
     }
+}
+
+/// The simulation that one of the [`BUGS`] runs, for a caller that steps through it.
+pub(crate) fn prepare(
+    bug: &str,
+    seed: u64,
+    observer: SharedObserver<Node>,
+) -> Box<dyn Steppable<Node>> {
+    match bug {
+        OLD_CONFIGURATION => {
+            fault_test::prepare::<OverlayModel<true>>(seed, mutation(bug), observer)
+        }
+        _ => fault_test::prepare::<OverlayModel<false>>(seed, mutation(bug), observer),
+    }
+}
+
+fn no_deadline(seed: u64) -> Run {
+    let mut run = run::<false>(seed, mutation("no-deadline"));
+    // The missing timer does harm only to a request that gets no response.
+    let mut requests = run.history.operations.iter();
+    let lost = requests.find(|request| matches!(request.outcome, Outcome::Unknown(_)));
+    let began = lost.map(|request| Duration::from_micros(request.began_us));
+    run.causes.retain_mut(|(at, cause)| {
+        cause.push_str(
+            "; a partition loses a message, but is too short for the heartbeats to show it",
+        );
+        Some(*at) == began
+    });
     run
 }
 
-fn ignore_heartbeats(overlay: &Overlay, input: Input<Overlay>) -> Option<Input<Overlay>> {
+fn remove_deadlines(_: &Node, mut effects: Vec<Effect<Node>>) -> Vec<Effect<Node>> {
+    effects.retain(|effect| !matches!(effect, Effect::Arm(NodeTimer::Expire(_), _)));
+    effects
+}
+
+fn forwards_request(effects: &[Effect<Node>]) -> bool {
+    effects.iter().any(|effect| matches!(effect, Effect::Send(_, Message::Request { .. })))
+}
+
+fn sets_no_timer(node: NodeId, _: &Node, effects: &[Effect<Node>]) -> Option<String> {
+    forwards_request(effects)
+        .then(|| format!("{} sets no timer for the deadline of a request", name(node)))
+}
+
+fn ignore_heartbeats(node: &Node, input: Input<Node>) -> Option<Input<Node>> {
     let Input::Message(from, Message::Heartbeat { .. }) = &input else { return Some(input) };
-    let is_down = overlay.view().neighbours.contains(&(name(*from), false));
+    let is_down = node.view().neighbours.contains(&(name(*from), false));
     (!is_down).then_some(input)
 }
 
-fn marks_as_down(node: NodeId, _: &Overlay, effects: &[Effect<Overlay>]) -> Option<String> {
+fn marks_as_down(node: NodeId, _: &Node, effects: &[Effect<Node>]) -> Option<String> {
     effects.iter().find_map(|effect| {
         let Effect::Notify(Notification::Event(Event::Down(other))) = effect else { return None };
+        let (node, other) = (name(node), name(*other));
         Some(format!("{node} marks {other} as down, and ignores its heartbeats from now on"))
     })
 }
 
-fn omits_worker(node: NodeId, _: &Overlay, effects: &[Effect<Overlay>]) -> Option<String> {
-    let is_request = |it: &Effect<Overlay>| matches!(it, Effect::Send(_, Message::Request { .. }));
-    (effects.iter().any(is_request) && name(node) == "E")
+fn omits_worker(node: NodeId, _: &Node, effects: &[Effect<Node>]) -> Option<String> {
+    (forwards_request(effects) && name(node) == "E")
         .then(|| "E forwards a request only to D, because its configuration lacks F".to_owned())
 }
 
 /// Runs a simulation, and names its nodes as the responses do: `A` instead of `n1`.
-fn run<const HAS_OLD_CONFIGURATION: bool>(seed: u64, mutation: Mutation<Overlay>) -> Run {
+fn run<const HAS_OLD_CONFIGURATION: bool>(seed: u64, mutation: Mutation<Node>) -> Run {
     let mut run = simulate::<OverlayModel<HAS_OLD_CONFIGURATION>>(seed, mutation);
     let names: Vec<_> = TOPOLOGY.processes.keys().map(|id| (id.to_string(), name(*id))).collect();
     let rename = |text: &mut String| {
         names.iter().for_each(|(id, name)| *text = text.replace(id, name));
     };
-    run.events.iter_mut().chain(&mut run.causes).for_each(|(_, text)| rename(text));
+    run.events.iter_mut().for_each(|(_, text)| rename(text));
     for fault in &mut run.history.faults {
         // Partitions overlap in the simulator, so each end of a blocked link counts as hit.
         let ends = names.iter().filter(|(id, _)| fault.description.contains(id));
@@ -94,18 +130,12 @@ fn run<const HAS_OLD_CONFIGURATION: bool>(seed: u64, mutation: Mutation<Overlay>
     run
 }
 
-static TOPOLOGY: LazyLock<Topology> = LazyLock::new(Topology::two_hosts);
-
 /// Processes A to F and their clients in the simulator.
 #[derive(Default)]
 struct OverlayModel<const HAS_OLD_CONFIGURATION: bool>;
 
-fn name(process: NodeId) -> String {
-    TOPOLOGY.process(process).name.clone()
-}
-
 impl<const HAS_OLD_CONFIGURATION: bool> Model for OverlayModel<HAS_OLD_CONFIGURATION> {
-    type Protocol = Overlay;
+    type Protocol = Node;
 
     const NODES: u64 = 6;
     const FAULT_TIME: Duration = Duration::from_secs(1);
@@ -118,13 +148,7 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for OverlayModel<HAS_OLD_CONFIGURA
         FaultProfile { loss: 0.0, spike_probability: 0.0, crashes: None, pauses: None, ..default }
     }
 
-    fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Overlay {
-        let mut topology = Topology::two_hosts();
-        if HAS_OLD_CONFIGURATION {
-            for info in topology.processes.values_mut().filter(|info| info.name == "E") {
-                info.neighbours.retain(|id| name(*id) != "F");
-            }
-        }
+    fn node(me: NodeId, _: Vec<Infallible>, seed: u64) -> Node {
         let config = Config {
             me,
             active_limit: 10,
@@ -132,14 +156,14 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for OverlayModel<HAS_OLD_CONFIGURA
             heartbeat: Duration::from_millis(50),
             failure_timeout: Duration::from_millis(200),
         };
-        Overlay::new(config, topology, &mut StdRng::seed_from_u64(seed))
+        Node::new(config, HAS_OLD_CONFIGURATION, Duration::ZERO, seed)
     }
 
     fn request(
         &mut self,
         request_id: RequestId,
         random: &mut StdRng,
-    ) -> (&'static str, Value, Request) {
+    ) -> (&'static str, Value, (RequestId, Task)) {
         let teams =
             [("both", Teams::BOTH), ("green", Team::Green.into()), ("pink", Team::Pink.into())];
         let (team, teams) = *teams.choose(random).expect("there are some");
@@ -152,7 +176,7 @@ impl<const HAS_OLD_CONFIGURATION: bool> Model for OverlayModel<HAS_OLD_CONFIGURA
             trace: Trace::default(),
         };
         let input = json!({ "operation": "process", "team": team });
-        ("forward", input, Request::Forward(request_id, task, Vec::new()))
+        ("forward", input, (request_id, task))
     }
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {

@@ -1,0 +1,81 @@
+//! How messages are drawn, and the words for tasks and results.
+
+use overlay_protocol::{Message, Operation, Reason, Report, Task, Team};
+use stepper::{Label, list};
+
+use crate::workload::simulated::name;
+
+/// The most characters of a payload that are quoted.
+const QUOTE_LIMIT: usize = 40;
+
+pub(super) fn label(message: &Message) -> Label {
+    let (kind, colour, text, fields) = match message {
+        Message::Request { request_id, task: it, hops } => {
+            let timeout = format!("{} ms", it.timeout.as_millis());
+            let fields = vec![
+                ("request id", request_id.0.to_string()),
+                ("task", task(it)),
+                ("teams", list(it.teams.iter().map(Team::name))),
+                ("timeout", timeout.clone()),
+                ("hops", list(hops.iter().copied().map(name))),
+            ];
+            ("Request", 0, format!("within {timeout}"), fields)
+        }
+        Message::Response { request_id, outcome } => {
+            let (text, outcome) = match outcome {
+                Ok(report) if !report.missing.is_empty() => ("partial".to_owned(), result(report)),
+                Ok(report) if report.text.is_empty() => (result(report), result(report)),
+                Ok(report) => ("done".to_owned(), result(report)),
+                Err(why) => (reason(*why).to_owned(), reason(*why).to_owned()),
+            };
+            let fields = vec![("request id", request_id.0.to_string()), ("outcome", outcome)];
+            ("Response", 1, text, fields)
+        }
+        Message::Cancel(id) => {
+            ("Cancel", 3, "cancel".to_owned(), vec![("request id", id.0.to_string())])
+        }
+        Message::Heartbeat { two_way } => {
+            ("Heartbeat", 6, String::new(), vec![("two way", two_way.to_string())])
+        }
+        Message::Leaving => ("Leaving", 6, String::new(), Vec::new()),
+    };
+    let (is_response, is_routine) = (kind == "Response", kind == "Heartbeat");
+    Label { kind, text, colour, is_response, is_routine, fields }
+}
+
+/// A task as an order, such as `count the words of “one two”`.
+pub(super) fn task(task: &Task) -> String {
+    match (task.operation, &task.teams.iter().collect::<Vec<_>>()[..]) {
+        (Operation::Process, [team]) => format!("process with the {} team", team.name()),
+        (Operation::Process, _) => "process with both teams".to_owned(),
+        (Operation::WordCount, _) => format!("count the words of {}", quote(&task.part.bytes)),
+        (Operation::Digest, _) => format!("hash {}", quote(&task.part.bytes)),
+    }
+}
+
+/// A result, such as `4 words, without F (timed out)`.
+pub(super) fn result(report: &Report) -> String {
+    let value = match report.count.words {
+        _ if !report.text.is_empty() => format!("“{}”", report.text),
+        1 => "1 word".to_owned(),
+        words => format!("{words} words"),
+    };
+    let missing =
+        report.missing.iter().map(|it| format!("{} ({})", name(it.process), reason(it.reason)));
+    if report.missing.is_empty() { value } else { format!("{value}, without {}", list(missing)) }
+}
+
+pub(super) fn reason(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Unreachable => "unreachable",
+        Reason::TimedOut => "timed out",
+        Reason::Busy => "busy",
+        Reason::Visited => "already visited",
+    }
+}
+
+pub(super) fn quote(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let start: String = text.trim().chars().take(QUOTE_LIMIT).collect();
+    format!("“{start}{}”", if start.len() < text.trim().len() { "…" } else { "" })
+}
