@@ -107,6 +107,7 @@ export class Controls {
       `${milliseconds(scene.time)} · event ${scene.index.toLocaleString("en")}`,
     );
     set(document.body, { "data-event": scene.index, "data-playing": player.isPlaying });
+    byId("add-node").hidden = !scene.run.hasSpareNodes;
     byId("heal").hidden = scene.partitions.size === 0;
     // The legend grows with the kinds of messages that were drawn. A response is a ring.
     for (const it of scene.messages) if (!it.is_response) this.kinds.set(it.kind, it);

@@ -87,14 +87,14 @@ export class Run {
     }
   }
 
-  append({ events, end, violation }) {
+  append({ events, end, violation, has_spare_nodes: hasSpareNodes }) {
     for (const event of events) {
       const index = this.events.push(event) - 1;
       for (const message of event.sent ?? []) this.messages.set(message.id, message);
       for (const [id, dropped] of event.ended ?? [])
         this.fates.set(id, { index, at: event.at, dropped });
     }
-    Object.assign(this, { end, violation, marked: new Set(violation?.marked) });
+    Object.assign(this, { end, violation, hasSpareNodes, marked: new Set(violation?.marked) });
   }
 
   /** The state after an event. The next call may change it. */

@@ -18,6 +18,11 @@ pub struct Recording {
     pub end: Option<String>,
     /// The invariant that the last event of the run violates.
     pub violation: Option<ViolationReport>,
+    /// Whether the setup leaves room for the command `add`.
+    pub has_spare_nodes: bool,
+    /// Whether all commands of the script were executed.
+    #[serde(skip)]
+    pub(crate) is_script_done: bool,
 }
 
 /// A violated invariant, and how it came about.

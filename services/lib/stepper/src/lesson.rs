@@ -22,7 +22,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use crate::Simulation;
-use crate::event::{Event, Recording};
+use crate::event::Recording;
 
 /// The number of events that are recorded at once.
 const BATCH: usize = 5_000;
@@ -121,22 +121,18 @@ impl Lesson {
     /// Records the events of the script, and none after it.
     fn record(&self, simulation: &Simulation) -> Result<Recording, String> {
         let (script, mut whole) = (self.script(), Recording::default());
-        let commands: usize = self.chapters.iter().map(|chapter| chapter.commands.len()).sum();
-        let is_after_script = |event: &Event| commands <= event.position.command;
-        while whole.end.is_none() && !whole.events.last().is_some_and(is_after_script) {
+        while whole.end.is_none() && !whole.is_script_done {
             let from = whole.events.len();
-            let Recording { events, end, violation } =
-                simulation.record(&script, from..2 * from + BATCH)?;
-            whole.events.extend(events);
-            (whole.end, whole.violation) = (end, violation);
+            let mut part = simulation.record(&script, from..2 * from + BATCH)?;
+            whole.events.append(&mut part.events);
+            whole = Recording { events: whole.events, ..part };
         }
-        let last_command = whole.events.last().map_or(0, |event| event.position.command);
-        if commands <= last_command {
-            whole.violation = None;
-        } else if let (Some(end), None, true) =
-            (&whole.end, &whole.violation, last_command + 1 < commands)
-        {
-            return Err(format!("the run ends before its script: {end}"));
+        match (whole.is_script_done, &whole.end, &whole.violation) {
+            (true, ..) => whole.violation = None,
+            (false, Some(end), None) => {
+                return Err(format!("the run ends before its script: {end}"));
+            }
+            (false, ..) => (),
         }
         Ok(whole)
     }

@@ -76,7 +76,16 @@ pub(crate) fn record<A: Algorithm>(
             return Err(failure(script.commands.get(index).map_or("setup", |it| it.0), &reason));
         }
     };
-    Ok(Recording { events: session.recorder.events, end, violation })
+    let has_spare_nodes =
+        !session.is_test && !locked(&session.narrator).algorithm.spare_nodes().is_empty();
+    let is_script_done = script.commands.len() < session.recorder.position.command;
+    Ok(Recording {
+        events: session.recorder.events,
+        end,
+        violation,
+        has_spare_nodes,
+        is_script_done,
+    })
 }
 
 impl<A: Algorithm> Session<A> {
@@ -142,6 +151,7 @@ impl<A: Algorithm> Session<A> {
                 Command::Step(count) => (0..*count).try_for_each(|_| self.step())?,
                 Command::Until(text) => self.run_until_sentence(text)?,
                 Command::Act(action) => {
+                    self.check_limits()?;
                     self.counterexample = None;
                     let text = self.act(action)?;
                     self.finish_command(text);

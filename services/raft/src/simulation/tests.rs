@@ -122,7 +122,9 @@ fn invariants_hold_in_runs_with_many_faults() {
 fn invalid_script_names_the_command_and_the_remedy() {
     let (long, many) =
         (format!("setup;request n1 put x {}", "y".repeat(300)), "setup;".repeat(3_000));
+    let flood = format!("setup;until times out;{}", "duplicate n2 to n1;".repeat(40));
     for (script, error) in [
+        (flood.as_str(), "more than 2000 messages are on their way"),
         ("run 1s", "`run 1s`: a script begins with `setup`"),
         ("setup nodes=10", "`setup nodes=10`: nodes must be 1 to 9"),
         ("setup colour=1", "there is no parameter colour; use bug, nodes"),

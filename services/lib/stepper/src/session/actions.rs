@@ -12,6 +12,9 @@ use crate::recorder::timer_name;
 use crate::script::{Action, MessageAction, Messages};
 use crate::words::list;
 
+/// With more messages on their way, none can be duplicated. Each command could double them.
+const MESSAGES_LIMIT: usize = 2_000;
+
 impl<A: Algorithm> Session<A> {
     /// Executes an action, and returns its sentence.
     pub(super) fn act(&mut self, action: &Action) -> Result<String, String> {
@@ -124,6 +127,11 @@ impl<A: Algorithm> Session<A> {
         messages: &Messages,
         action: MessageAction,
     ) -> Result<String, String> {
+        if action == MessageAction::Duplicate
+            && MESSAGES_LIMIT < self.simulator().messages().count()
+        {
+            return Err(format!("more than {MESSAGES_LIMIT} messages are on their way already"));
+        }
         let link = match messages {
             Messages::One(_) => None,
             Messages::Link(from, to) => Some((self.node(from)?, self.node(to)?)),
