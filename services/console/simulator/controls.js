@@ -35,7 +35,6 @@ export class Controls {
         kind,
       );
     this.legend = new Keyed(byId("legend"), entry).inOrder();
-    this.kinds = new Map();
   }
 
   changeSpeed(by) {
@@ -109,9 +108,7 @@ export class Controls {
     set(document.body, { "data-event": scene.index, "data-playing": player.isPlaying });
     byId("add-node").hidden = !scene.run.hasSpareNodes;
     byId("heal").hidden = scene.partitions.size === 0;
-    // The legend grows with the kinds of messages that were drawn. A response is a ring.
-    for (const it of scene.messages) if (!it.is_response) this.kinds.set(it.kind, it);
-    const kinds = [...this.kinds].toSorted(([, a], [, b]) => a.colour - b.colour);
+    const kinds = [...scene.run.kinds].toSorted(([, a], [, b]) => a.colour - b.colour);
     this.legend.show([...kinds, ["response", { is_response: true }]]);
   }
 }

@@ -62,6 +62,8 @@ export class Run {
     /** Each message by its id, and how it ended: {index, at, dropped}. */
     this.messages = new Map();
     this.fates = new Map();
+    /** One message of each kind, without the responses. */
+    this.kinds = new Map();
     this.checkpoints = [];
     this.moment = new Moment();
     this.loading = null;
@@ -90,7 +92,10 @@ export class Run {
   append({ events, end, violation, has_spare_nodes: hasSpareNodes }) {
     for (const event of events) {
       const index = this.events.push(event) - 1;
-      for (const message of event.sent ?? []) this.messages.set(message.id, message);
+      for (const message of event.sent ?? []) {
+        this.messages.set(message.id, message);
+        if (!message.is_response) this.kinds.set(message.kind, message);
+      }
       for (const [id, dropped] of event.ended ?? [])
         this.fates.set(id, { index, at: event.at, dropped });
     }
