@@ -53,7 +53,11 @@ pub static WORKLOAD: Workload = Workload {
             "After the token timeout, or twice that in a one-way partition; the test allows 5 s \
              more",
         ),
-        ("tokenring/no-starvation", "Holders release the lock; the test allows 60 s"),
+        (
+            "tokenring/no-starvation",
+            "Holders release the lock; a node that does not hear the holder rejects its clients; \
+             the test allows 60 s",
+        ),
         ("tokenring/unique", "A majority keeps its disks"),
         ("tokenring/monotonic", "A restarted node shows 0 until it hears of the token"),
     ],

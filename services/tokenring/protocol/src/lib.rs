@@ -214,6 +214,7 @@ impl TokenRing {
         }
         match message {
             Message::Token(token) => self.on_token(token, out),
+            Message::Relay(to, token) => out.send(to, Message::Token(token)),
             Message::TokenRequest(request) => self.on_token_request(request, out),
             Message::Taken => self.reject_waiters(Error::Taken, |lock| lock.is_try, out),
             Message::Announce(announce) => self.on_announce(from, announce, out),

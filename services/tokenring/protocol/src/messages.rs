@@ -52,6 +52,8 @@ impl Debug for Stamp {
 pub enum Message {
     /// Passes the token to the receiver.
     Token(Token),
+    /// Asks the receiver to hand the token on to this node, which the sender may not reach.
+    Relay(NodeId, Token),
     /// Requests the token.
     TokenRequest(TokenRequest),
     /// A client holds the lock. It is the response to a request that does not want to wait.

@@ -4,7 +4,8 @@
 //! waiting clients requests it, and the holder sends it directly (Suzuki and Kasami, *A distributed
 //! mutual exclusion algorithm*, 1985, section 2). Its counter grows with each hop, so a node
 //! recognises a duplicate. A restarted node has forgotten the counter, so a token is addressed to
-//! one incarnation of its receiver.
+//! one incarnation of its receiver. Copies are thus harmless, and a token that does not arrive is
+//! sent again through all other nodes, which gets it round a broken link.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,6 +64,8 @@ impl TokenRing {
         }
         self.drop_token(out);
         self.advance(fencing_token, self.me());
+        // The last holder has heard from them, also if this node cannot.
+        requesters.keys().for_each(|node| self.clear_suspicion(*node, out));
         let since_announce = Duration::from_micros(since_announce_us);
         let announced_at = self.now.saturating_sub(since_announce);
         let state = TokenState::new(self.now, self.waiters.len());
@@ -211,10 +214,18 @@ impl TokenRing {
         }
     }
 
+    fn relay_passed_token(&self, out: &mut Outbox<Self>) {
+        let Some((to, token)) = &self.passed else { return };
+        for relay in self.successors(self.me()).filter(|id| id != to) {
+            out.send(relay, Message::Relay(*to, token.clone()));
+        }
+    }
+
     /// Passes an idle token to the next node that responds, or announces a busy one.
     pub(crate) fn on_heartbeat(&mut self, out: &mut Outbox<Self>) {
         let Some(state) = &self.token else {
             self.passed = self.passed.take().filter(|_| !self.lease_left().is_zero());
+            self.relay_passed_token(out);
             return self.send_passed_token(out);
         };
         let TokenState { received_at, announced_at, has_announced, .. } = *state;

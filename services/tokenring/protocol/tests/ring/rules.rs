@@ -157,3 +157,30 @@ fn node_with_an_empty_disk_does_not_complete_a_majority() {
     ring = Ring::start(&[None, Some(2), Some(2), Some(7)]);
     assert!(7 < ring.lock(1).unwrap().fencing_token.round());
 }
+
+/// The clients of n1 and n3 keep the token busy. In the order of the ring, n2 gets it from n1.
+#[test]
+fn broken_link_starves_no_client_and_loses_no_token() {
+    for hold_ms in [5, 300, 1_200] {
+        let mut ring = Ring::new();
+        let simulator = &mut ring.0;
+        simulator.partition_one_way(NodeId(1), NodeId(2));
+        simulator.partition_one_way(NodeId(2), NodeId(1));
+        let lock = || {
+            let lock = Lock { label: String::new(), lease: ms(hold_ms), is_try: false };
+            Request::Lock(RequestId(1), lock)
+        };
+        (1..=3).for_each(|node| simulator.request(NodeId(node), lock()));
+        let (mut grants, mut rounds) = ([0; 3], std::collections::BTreeSet::new());
+        simulator.run_until(simulator.now() + ms(60_000), |simulator, step| {
+            for notification in step.notifications {
+                let Notification::Response(_, outcome) = notification else { continue };
+                rounds.insert(outcome.expect("the node is ready").fencing_token.round());
+                grants[step.node.0 as usize - 1] += 1;
+                simulator.request(step.node, lock());
+            }
+        });
+        assert!(grants.iter().all(|count| 10 <= *count), "{hold_ms} ms: {grants:?}");
+        assert_eq!(rounds.len(), 1, "{hold_ms} ms");
+    }
+}
