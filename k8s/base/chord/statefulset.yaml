@@ -43,8 +43,8 @@ spec:
             grpc:
               port: 50081
           livenessProbe: *probe
-          # Ready while the node is a member of the ring. A restart would not help a node that finds
-          # no ring.
+          # Ready once the node is a member of the ring and has its keys. A restart would not help a
+          # node that finds no ring.
           readinessProbe: *probe
           # No CPU limit, because other nodes suspect a node that is throttled.
           resources:

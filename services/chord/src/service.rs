@@ -68,7 +68,7 @@ struct Shared {
     events: Events,
     shutdown: Shutdown,
     metrics: Metrics,
-    /// Whether it is a member that accepts requests.
+    /// Whether it is a member, and has received the keys of its groups.
     ready: signal::Sender<bool>,
     quitting: signal::Sender<bool>,
     leaving: signal::Sender<bool>,
@@ -111,7 +111,7 @@ impl Service {
         }))
     }
 
-    /// Adds the node service, which is ready while the node is a member, and the links.
+    /// Adds the node service, which is ready while the node is a member with its keys, and the links.
     pub(crate) fn services(&self, services: Services) -> Services {
         let node = NodeServiceServer::new(self.clone());
         let services = services.with(compat::Process::Node(self.clone()).server());
@@ -191,9 +191,6 @@ impl Service {
         );
         // The output may be closed.
         let _ = writeln!(std::io::stdout(), "{line}");
-        if !*self.0.leaving.borrow() {
-            self.0.ready.send_replace(true);
-        }
     }
 
     fn publish_event(&self, event: &Event) {
@@ -247,6 +244,9 @@ impl EffectHandler<Chord> for Service {
                 self.0.callers.complete(request_id, outcome);
             }
             Notification::Joined(joined) => self.on_joined(&joined),
+            Notification::Ready => {
+                self.0.ready.send_replace(!*self.0.leaving.borrow());
+            }
             Notification::Left => {
                 self.0.left.send_replace(true);
             }

@@ -32,6 +32,9 @@ pub enum Notification {
     Completed(RequestId, Result<OperationResult, OperationError>),
     /// The node has become a member.
     Joined(Neighbours),
+    /// The node has the keys of all its groups for the first time. From now on, the crash of
+    /// another node does not count together with the last one of this node.
+    Ready,
     /// The node has left and handed over its keys. Follows [`Request::Leave`] once.
     Left,
     /// An event for logs and the console.

@@ -186,6 +186,20 @@ impl Chord {
         }
     }
 
+    /// A node is the first voter of its own group, the second of its predecessor's, and so on. It
+    /// has all its keys when a committed group has it at each of these positions.
+    pub(crate) fn notify_if_ready(&mut self, out: &mut Outbox<Self>) {
+        let Some(term) = self.leased_term().filter(|_| !self.was_ready) else { return };
+        let committed = self.votes.assignments.all().into_iter().filter(|(_, it)| it.is_committed);
+        let groups = committed.flat_map(|(_, assignment)| &assignment.groups);
+        let position = |group: &Group| group.voters.iter().position(|it| *it == self.voter);
+        let positions: BTreeSet<_> = groups.filter_map(position).collect();
+        if (0..term.group.voters.len()).all(|position| positions.contains(&position)) {
+            self.was_ready = true;
+            out.notify(Notification::Ready);
+        }
+    }
+
     pub(crate) fn leave(&mut self, out: &mut Outbox<Self>) {
         match self.phase {
             Phase::Joining(_) => self.finish_leaving(out),

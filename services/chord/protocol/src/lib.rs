@@ -241,6 +241,8 @@ pub struct Chord {
     random: StdRng,
     now: Duration,
     phase: Phase,
+    /// Whether it has sent [`Notification::Ready`].
+    was_ready: bool,
     voter: Voter,
     /// Identifies the ring; the node that creates it chooses the number.
     ring: Option<u64>,
@@ -300,6 +302,7 @@ impl Chord {
             now: Duration::ZERO,
             phase: Phase::Joining(Joining::default()),
             voter: Voter { peer: config.me.clone(), incarnation: random.random() },
+            was_ready: false,
             ring: None,
             predecessor: None,
             last_predecessor: None,
@@ -708,6 +711,7 @@ impl Protocol for Chord {
             Input::Request(request) => self.on_request(request, out),
         }
         self.maintain_term(out);
+        self.notify_if_ready(out);
         self.hand_over(out);
     }
 

@@ -25,7 +25,10 @@ impl Error {
     /// Advice to print after the error.
     pub fn remedy(&self) -> &'static str {
         match self {
-            Self::Unavailable(_) => "nothing was done; retry",
+            Self::Unavailable(_) => {
+                "nothing was done; retry, or see whether the ring waits for nodes with `ensemble \
+                 chord forget`"
+            }
             Self::Unknown(_) => "it may have been executed; read the key before a retry",
             Self::Full(_) => "nothing was done; remove keys or nodes first",
             // The text of these errors contains the advice.

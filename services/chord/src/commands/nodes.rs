@@ -44,10 +44,12 @@ pub(super) struct Quit {
     pub(super) node: String,
 }
 
-/// Continue without nodes that have stopped for good
+/// Continue without nodes that have stopped for good, or have lost their keys
 ///
-/// A ring that has lost too many nodes waits for them, because they may only be cut off. Without
-/// ids, this command lists them. Never name a node that still runs: writes would be lost.
+/// A ring that has lost too many nodes waits for them, because they may only be cut off. It also
+/// waits after r nodes of a group have restarted together, because keys may be lost. Without ids,
+/// this command lists them. Name a node only if it has stopped or restarted: if it is cut off or
+/// paused, writes would be lost.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord forget

@@ -33,7 +33,7 @@ pub(super) fn error_status(error: OperationError) -> Status {
             Code::Unavailable,
             "NO_QUORUM",
             "too few of the nodes that have this key respond; nothing was done: reconnect or \
-             restart them, or run `ensemble chord forget` if they have stopped for good",
+             restart them; if that is not possible or does not help, see `ensemble chord forget`",
         ),
         OperationError::LookupFailed => status_with_reason(
             Code::Unavailable,

@@ -324,3 +324,30 @@ fn others_serve_all_keys_while_two_neighbours_cannot_reach_each_other() {
         }
     }
 }
+
+#[test]
+fn restart_of_one_ready_node_after_another_loses_no_keys() {
+    for seed in 0..20 {
+        let mut cluster = Cluster::new(seed, 64, 3);
+        cluster.join(5);
+        cluster.settle(ms(30_000));
+        let keys = keys(20);
+        cluster.save(&keys);
+        // The first node of the simulation would start a new ring.
+        let mut nodes = cluster.up[1..].to_vec();
+        nodes.sort();
+        for node in nodes {
+            cluster.simulator.crash(node);
+            cluster.simulator.start(node);
+            let until = cluster.simulator.now() + ms(20_000);
+            let is_ready = |it: &Notification| matches!(it, Notification::Ready);
+            let mut steps = std::iter::from_fn(|| cluster.simulator.step_until(until));
+            assert!(
+                steps.any(|step| step.node == node && step.notifications.iter().any(is_ready)),
+                "seed {seed}"
+            );
+        }
+        cluster.settle(ms(30_000));
+        cluster.find(&keys, 8);
+    }
+}

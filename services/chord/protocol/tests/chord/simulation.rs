@@ -334,6 +334,7 @@ impl Simulation {
                     self.simulator.crash(node);
                     self.on_node_stopped(node);
                 }
+                Notification::Ready => (),
                 Notification::Joined(_) => self.counts.count("joined"),
                 Notification::Event(Event::Elected { interval, term, group }) => {
                     self.check_election(node, interval, term, group.len());
