@@ -1,6 +1,7 @@
 // Draws the chat beside a Lamport diagram: a line for each node, a dot for each message at the
-// clock of its sender, and lines to the clocks at which the others received it.
+// clock of its sender, and arrows to the clocks at which the others received it.
 
+import { Queues, colourOf, idOf } from "./queues.js";
 import { Keyed, element, field, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { truncate } from "/page/format.js";
 import { run } from "/page/run.js";
@@ -9,7 +10,7 @@ import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { list, number, record, text } from "/page/values.js";
 
 const MESSAGES_LIMIT = 200;
-/** The latest messages, which the diagram shows. */
+/** The most messages that the diagram shows. It shows fewer if their clocks would overlap. */
 const DRAWN = 10;
 
 export class Drawing {
@@ -67,6 +68,7 @@ export class Drawing {
       field("Message", this.text),
       element("button.primary", { type: "submit" }, "Send"),
     );
+    this.queues = new Queues();
     this.element = element(
       "div.halves",
       element(
@@ -74,8 +76,9 @@ export class Drawing {
         this.frame,
         element(
           "p.soft",
-          "Time runs to the right. A message is delivered when every member has it (a full dot), in the order of the senders' clocks.",
+          "The numbers are Lamport clocks. A large dot is a send, and is full when the message is delivered. A small dot is a receipt, and is full when the sender has its acknowledgement.",
         ),
+        element("div.scroll", this.queues.element),
       ),
       element("section.stack", { "aria-label": "Chat" }, this.chat, form, this.problem),
     );
@@ -106,6 +109,7 @@ export class Drawing {
       this.chat.scrollTop = this.chat.scrollHeight;
     }
     Object.assign(this, { shown: app.state.nodes });
+    this.queues.update(nodes);
     this.draw(nodes, width);
   }
 
@@ -123,6 +127,7 @@ export class Drawing {
       const members = list(each.members).map((member) => text(member));
       Object.assign(message, { name: text(each.name), text: text(each.text), members });
       message.delivered ||= each.delivered === true;
+      if (idOf(node) === timestamp.sender) message.waitsFor = list(each.waits_for);
       if (typeof each.received === "number") message.received.set(node.key, each.received);
       this.messages.set(key, message);
     }
@@ -133,14 +138,12 @@ export class Drawing {
     const [left, gap, top] = [size * 4, size * 4.5, size * 2];
     const height = top + gap * (nodes.length - 1) + size * 2.5;
     const rows = new Map(nodes.map((node, at) => [node.key, top + at * gap]));
-    const senders = new Map(nodes.map((node) => [number(Number(/\d*$/.exec(node.name)[0])), node]));
-    const messages = [...this.messages.values()].slice(-DRAWN);
-    const clocks = new Set(
-      messages.flatMap(({ timestamp, received }) => [timestamp.clock, ...received.values()]),
+    const { messages, clocks } = latestThatFit(
+      [...this.messages.values()],
+      width - left - size * 2,
     );
-    const sorted = [...clocks].sort((a, b) => a - b);
-    const step = (width - left - size * 2) / Math.max(1, sorted.length - 1);
-    const x = new Map(sorted.map((clock, at) => [clock, left + size + at * step]));
+    const step = (width - left - size * 2) / Math.max(1, clocks.length - 1);
+    const x = new Map(clocks.map((clock, at) => [clock, left + size + at * step]));
     set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
     this.keyed.show(
       nodes.map((node) => [node.key, { node, spot: { x: size * 1.8, y: rows.get(node.key) } }]),
@@ -149,30 +152,68 @@ export class Drawing {
     const drawn = [...rows.values()].map((y) =>
       svg("line.tick", { x1: left, x2: width, y1: y, y2: y }),
     );
-    for (const { timestamp, received, delivered, name, text: content, members } of messages) {
-      const sender = senders.get(timestamp.sender);
-      if (!sender) continue;
-      const [from, y] = [x.get(timestamp.clock), rows.get(sender.key)];
-      const colour = `var(--s${timestamp.sender % 8})`;
-      for (const [key, clock] of received) {
-        if (key === sender.key || !rows.has(key)) continue;
-        const to = { x2: x.get(clock), y2: rows.get(key) };
-        drawn.push(svg("line", { x1: from, y1: y, ...to, style: { stroke: colour } }));
-      }
-      const fill = delivered ? colour : "var(--ground)";
-      const dot = svg("circle", {
-        cx: from,
-        cy: y,
-        r: size * 0.35,
-        style: { fill, stroke: colour },
-      });
-      const words = members.length > 0 ? `members ${members.join(", ")}` : `${name}: ${content}`;
-      dot.append(setText(svg("title"), `clock ${timestamp.clock}, ${words}`));
-      const label = { class: "log-head", x: from, y: y - size * 0.7, "text-anchor": "middle" };
-      drawn.push(dot, setText(svg("text", label), timestamp.clock));
-    }
-    this.lines.replaceChildren(...drawn);
+    const shapes = messages.map((message) => drawMessage(message, nodes, x, rows));
+    this.lines.replaceChildren(
+      ...drawn,
+      ...shapes.flatMap((it) => it.arrows),
+      ...shapes.flatMap((it) => it.events),
+    );
   }
+}
+
+/** The latest messages whose clocks fit side by side into a width, and these clocks in order. */
+function latestThatFit(all, width) {
+  const messages = all.filter((it) => it.timestamp.epoch === all.at(-1).timestamp.epoch);
+  for (let count = DRAWN; ; count -= 1) {
+    const latest = messages.slice(-count);
+    const used = latest.flatMap(({ timestamp, received }) => [
+      timestamp.clock,
+      ...received.values(),
+    ]);
+    const clocks = [...new Set(used)].sort((a, b) => a - b);
+    const labelWidth = unit() * (0.9 + 0.5 * String(clocks.at(-1)).length);
+    if (count === 1 || clocks.length * labelWidth <= width) return { messages: latest, clocks };
+  }
+}
+
+/** The send and the receipts of a message, and the arrows between them. */
+function drawMessage(message, nodes, x, rows) {
+  const { timestamp, received, members, delivered, waitsFor } = message;
+  const sender = nodes.find((node) => idOf(node) === timestamp.sender);
+  if (!sender) return { arrows: [], events: [] };
+  const [size, colour] = [unit(), colourOf(timestamp.sender)];
+  const words =
+    members.length > 0 ? `members ${members.join(", ")}` : `${message.name}: ${message.text}`;
+  const spot = (node, clock) => ({ x: x.get(clock), y: rows.get(node.key), clock });
+  const event = (at, radius, isFull) => {
+    const style = { fill: isFull ? colour : "var(--ground)", stroke: colour };
+    return svg(
+      "g.lamport-event",
+      { transform: `translate(${at.x} ${at.y})` },
+      svg("title", `clock ${at.clock}, ${words}`),
+      svg("circle", { r: size * radius, style }),
+      svg("text", { x: size * 0.2, y: -size * 0.55 }, String(at.clock)),
+    );
+  };
+  const from = spot(sender, timestamp.clock);
+  const shapes = { arrows: [], events: [event(from, 0.35, delivered)] };
+  for (const node of nodes.filter((it) => it !== sender && received.has(it.key))) {
+    const to = spot(node, received.get(node.key));
+    const isAcknowledged = waitsFor ? !waitsFor.includes(idOf(node)) : delivered;
+    shapes.arrows.push(arrow(from, to, colour));
+    shapes.events.push(event(to, 0.2, isAcknowledged));
+  }
+  return shapes;
+}
+
+function arrow(from, to, colour) {
+  const [size, dx, dy] = [unit(), to.x - from.x, to.y - from.y];
+  const length = Math.hypot(dx, dy) - size * 0.25;
+  return svg("path", {
+    d: `M0 0H${length}l${-size * 0.6} ${-size * 0.2}v${size * 0.4}L${length} 0`,
+    transform: `translate(${from.x} ${from.y}) rotate(${(Math.atan2(dy, dx) * 180) / Math.PI})`,
+    style: { stroke: colour, fill: colour },
+  });
 }
 
 /** Compares messages by their Lamport timestamps. */

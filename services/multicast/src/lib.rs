@@ -8,12 +8,14 @@ pub mod client;
 mod commands;
 mod role;
 mod service;
+mod simulation;
 mod workload;
 
 use command::Panel;
 
 pub use self::commands::COMMANDS;
 pub use self::role::{NODE, ROLES};
+pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
 /// The page in the console.
@@ -21,6 +23,10 @@ pub static PANEL: Panel = Panel {
     system: "multicast",
     title: "Multicast",
     about: "A chat in which everyone reads the same messages in the same order, by Lamport clocks.",
-    scripts: &[("multicast.js", include_str!("../panel/multicast.js"))],
+    scripts: &[
+        ("multicast.js", include_str!("../panel/multicast.js")),
+        ("queues.js", include_str!("../panel/queues.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
     checks: checks::all,
 };

@@ -1,7 +1,7 @@
 //! The workload of `ensemble test multicast`: clients send texts, while a watch at each node
 //! records what that node delivers. `checkers.rs` compares the sequences.
 
-mod bugs;
+pub(crate) mod bugs;
 mod checkers;
 
 use std::time::Duration;

@@ -33,7 +33,7 @@ pub static WARNINGS: &[Warnings] = &[tasks::warnings];
 
 /// The systems whose algorithm can be stepped through in the simulator.
 pub static SIMULATIONS: &[&Simulation] =
-    &[&raft::SIMULATION, &overlay::SIMULATION, &transfer::SIMULATION];
+    &[&raft::SIMULATION, &multicast::SIMULATION, &overlay::SIMULATION, &transfer::SIMULATION];
 
 systems! {
     overlay,

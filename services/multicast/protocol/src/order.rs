@@ -138,13 +138,19 @@ impl Multicast {
 
     /// Whether every member has this batch, and nothing can precede it any more.
     fn is_stable(&self, timestamp: Timestamp) -> bool {
-        self.view.members.iter().filter(|member| **member != self.config.me).all(|member| {
+        self.waits_for(timestamp).next().is_none()
+    }
+
+    /// Returns the members that may lack this batch, or from which an earlier one may still arrive.
+    pub(crate) fn waits_for(&self, timestamp: Timestamp) -> impl Iterator<Item = NodeId> {
+        let others = self.view.members.iter().copied().filter(|member| *member != self.config.me);
+        others.filter(move |member| {
             // A member that has sent a packet in this view has all batches of earlier views.
             let is_acknowledged = self.acks.get(member).is_some_and(|acks| {
                 timestamp.clock <= self.view.clock
                     || acks.get(&timestamp.sender) >= Some(&timestamp.clock)
             });
-            is_acknowledged && self.received(*member) >= timestamp.clock
+            !is_acknowledged || self.received(*member) < timestamp.clock
         })
     }
 

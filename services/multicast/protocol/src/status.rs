@@ -31,6 +31,8 @@ pub struct Status {
     pub nodes: usize,
     /// The number of its view.
     pub view: u64,
+    /// Whether it sends and acknowledges in that view. It stops when it promises to join another.
+    pub active: bool,
     /// The members of its view.
     pub members: BTreeSet<NodeId>,
     /// Its Lamport clock.
@@ -56,6 +58,8 @@ pub struct BatchStatus {
     pub received: Option<u32>,
     /// Whether the node has delivered it.
     pub delivered: bool,
+    /// The members whose acknowledgement the node still needs to deliver it.
+    pub waits_for: BTreeSet<NodeId>,
     /// The name of the first author.
     pub name: String,
     /// The beginning of the texts.
@@ -82,6 +86,7 @@ impl Multicast {
             phase: self.phase,
             nodes: self.config.nodes.len(),
             view: self.view.id.number,
+            active: self.is_active(),
             members: self.view.members.clone(),
             clock: self.clock().count(),
             acks: acks.map(|(node, clock)| (*node, clock.count())).collect(),
@@ -104,6 +109,11 @@ impl Multicast {
             sender,
             received: receipt.map(|receipt| receipt.clock),
             delivered,
+            waits_for: if delivered {
+                [].into()
+            } else {
+                self.waits_for(batch.timestamp).collect()
+            },
             name: batch.posts.first().map(|post| post.name.clone()).unwrap_or_default(),
             text: text.chars().take(MAX_TEXT_CHARS).collect(),
             members: batch.members.clone(),

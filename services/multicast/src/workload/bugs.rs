@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use fault_test::{InjectedBug, Model, Mutation, Outcome, Run, simulate};
+use fault_test::{InjectedBug, Model, Mutation, Outcome, Run, SharedObserver, Steppable, simulate};
 use multicast_protocol::{
     Batch, Clock, Config, Message, Multicast, Notification, Packet, Phase, Post, PostId, Request,
     Timestamp,
@@ -16,25 +16,40 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "deliver-early",
         about: "A node delivers a text before it knows that all members have it",
-        run: |seed| {
-            run(seed, Mutation { input: deliver_early, cause: early_delivery, ..<_>::default() })
-        },
+        run: |seed| run(seed, mutation("deliver-early")),
     },
     InjectedBug {
         name: "forget-pending",
         about: "A node begins a view without the texts that others have and that it has to deliver",
-        run: |seed| {
-            run(seed, Mutation { input: forget_pending, cause: take_cause, ..<_>::default() })
-        },
+        run: |seed| run(seed, mutation("forget-pending")),
     },
     InjectedBug {
         name: "ignore-latest-state",
         about: "A node that was partitioned leads the next view, although others have newer texts",
-        run: |seed| {
-            run(seed, Mutation { input: hide_later_views, cause: take_cause, ..<_>::default() })
-        },
+        run: |seed| run(seed, mutation("ignore-latest-state")),
     },
 ];
+
+/// The change that one of the [`BUGS`] makes to the algorithm.
+pub(crate) fn mutation(bug: &str) -> Mutation<Multicast> {
+    CAUSE.set(None);
+    let none = Mutation::default();
+    match bug {
+        "deliver-early" => Mutation { input: deliver_early, cause: early_delivery, ..none },
+        "forget-pending" => Mutation { input: forget_pending, cause: take_cause, ..none },
+        "ignore-latest-state" => Mutation { input: hide_later_views, cause: take_cause, ..none },
+        _ => unreachable!("{bug} is not among the bugs"),
+    }
+}
+
+/// The simulation that one of the [`BUGS`] runs, for a caller that steps through it.
+pub(crate) fn prepare(
+    bug: &str,
+    seed: u64,
+    observer: SharedObserver<Multicast>,
+) -> Box<dyn Steppable<Multicast>> {
+    fault_test::prepare::<Group>(seed, mutation(bug), observer)
+}
 
 thread_local! {
     /// What the bug has done to the input of the current step, as a sentence without its subject.
@@ -48,7 +63,6 @@ fn take_cause(node: NodeId, _: &Multicast, _: &[Effect<Multicast>]) -> Option<St
 /// Simulates a bug, which strikes often. Keeps only the cause that concerns the violation: the
 /// first that names its text, or else the first after that text was sent.
 fn run(seed: u64, mutation: Mutation<Multicast>) -> Run {
-    CAUSE.set(None);
     let mut run = simulate::<Group>(seed, mutation);
     let mut violations =
         super::checkers::check(&run.history).into_iter().filter_map(|it| it.violation);
