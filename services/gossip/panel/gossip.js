@@ -1,6 +1,7 @@
 // Draws the group as a circle, and how the latest rumor spread: the sender and the round for each
 // node.
 
+import { Curve, Paths, describeArrival, summarise } from "./spread.js";
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights, edge } from "/page/flights.js";
 import { truncate, some, span } from "/page/format.js";
@@ -13,12 +14,13 @@ const ROUND_MS = 450;
 export class Drawing {
   constructor(app) {
     this.flights = new Flights();
-    this.paths = svg("g");
+    this.paths = new Paths();
+    this.curve = new Curve();
     this.glyphs = svg("g");
     this.picture = svg(
       "svg.picture#gossip-circle",
       { role: "group", "aria-label": "Members; arrow keys move between them" },
-      this.paths,
+      this.paths.element,
       this.flights.layer,
       this.glyphs,
     );
@@ -31,8 +33,7 @@ export class Drawing {
         }),
       (glyph, node) => {
         glyph.place(this.positions.get(node.name));
-        const round = this.reached.get(node.name)?.round;
-        const role = round === undefined ? "" : round === 0 ? "author" : `round ${round}`;
+        const role = describeArrival(this.summary.arrivals.get(node.name));
         glyph.update(node, app.now, app.chosen === node.key, { role });
       },
       leave,
@@ -49,6 +50,7 @@ export class Drawing {
       this.frame,
       element(
         "div.stack",
+        this.curve.element,
         this.title,
         element("div.scroll", table),
         element("h3", "Latest rumors"),
@@ -67,14 +69,18 @@ export class Drawing {
       this.layoutKey = key;
       this.layOut(nodes, width);
       this.version = null;
+      this.drawnNodes = null;
     }
     if (app.state.nodes !== this.drawnNodes) {
       this.drawnNodes = app.state.nodes;
+      this.summary = summarise(nodes.filter((it) => it.health !== "unreachable").map(reportOf));
+      this.paths.update(this.summary, (id) => this.positions.get(id), unit() * 2.1);
       this.draw(
         nodes.map((node) => record(node.view)),
         jumped,
       );
     }
+    this.curve.update(this.summary);
     this.keyed.show(nodes.map((node) => [node.key, node]));
     enter(this.keyed.elements.values());
   }
@@ -128,13 +134,10 @@ export class Drawing {
   }
 
   show(spread, entries, moving) {
-    const receivers = entries.filter(([, receipt]) => number(receipt.round) > 0);
     const endpoints = ([name, receipt]) => {
       const [from, to] = [this.positions.get(text(receipt.from)), this.positions.get(name)];
       return from && to ? [edge(from, to, unit() * 2), edge(to, from, unit() * 2)] : null;
     };
-    const line = ([from, to]) => svg("line.hop", { x1: from.x, y1: from.y, x2: to.x, y2: to.y });
-    this.paths.replaceChildren(...receivers.map(endpoints).filter(Boolean).map(line));
     for (const entry of moving.filter(([, receipt]) => number(receipt.round) > 0)) {
       const [from, to] = endpoints(entry) ?? [];
       const after = (number(entry[1].round) - 1) * ROUND_MS;
@@ -142,7 +145,10 @@ export class Drawing {
     }
     const messages = entries.reduce((sum, [, receipt]) => sum + number(receipt.sent), 0);
     const share = `${entries.length} of ${some(number(spread.members), "member")}`;
-    setText(this.title, `The latest rumor reached ${share} with ${some(messages, "message")}`);
+    setText(
+      this.title,
+      `The author of the latest rumor has reports of ${share}, which sent ${some(messages, "message")}`,
+    );
     const order = ([a, one], [b, two]) =>
       number(one.after_us) - number(two.after_us) || byName(a, b);
     const cells = ([name, receipt]) =>
@@ -168,4 +174,12 @@ export class Drawing {
   close() {
     this.flights.clear();
   }
+}
+
+/** What a node has seen of the newest rumor and of the other members. */
+function reportOf(node) {
+  const { newest, members } = record(node.view);
+  const having = (state) =>
+    Object.keys(record(members)).filter((id) => record(members[id]).state === state);
+  return { id: node.name, newest, suspects: having("Suspect"), down: having("Down") };
 }

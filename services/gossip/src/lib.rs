@@ -8,6 +8,7 @@ mod commands;
 mod compat;
 mod role;
 mod service;
+mod simulation;
 mod workload;
 
 use command::Panel;
@@ -15,6 +16,7 @@ use command::Panel;
 use self::checks::GossipChecks;
 pub use self::commands::COMMANDS;
 pub use self::role::{NODE, ROLES};
+pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
 /// The page in the console.
@@ -22,6 +24,10 @@ pub static PANEL: Panel = Panel {
     system: "gossip",
     title: "Gossip",
     about: "A group without a leader: an update reaches all members in a few rounds.",
-    scripts: &[("gossip.js", include_str!("../panel/gossip.js"))],
+    scripts: &[
+        ("gossip.js", include_str!("../panel/gossip.js")),
+        ("spread.js", include_str!("../panel/spread.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
     checks: || Box::<GossipChecks>::default(),
 };

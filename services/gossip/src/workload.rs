@@ -2,7 +2,7 @@
 //! members. A monitor of each member (`monitor.rs`) records the texts that arrive there, and which
 //! members it declares down. `rumor_checkers.rs` and `membership_checkers.rs` check the history.
 
-mod bugs;
+pub(crate) mod bugs;
 mod membership_checkers;
 mod monitor;
 mod rumor_checkers;

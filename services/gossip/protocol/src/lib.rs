@@ -29,15 +29,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use foca::State;
+pub use foca::{Message as SwimMessage, State};
 use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 use rand10::rngs::StdRng;
 use rand10::seq::IteratorRandom as _;
 use rand10::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
-pub use self::membership::MemberId;
 use self::membership::Membership;
+pub use self::membership::{MemberId, SwimPacket};
 use self::rumor_mongering::RumorMongering;
 pub use self::rumor_mongering::{ForwardedRumor, Receipt, Report, Spread};
 use self::store::Store;
@@ -62,6 +62,8 @@ const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum number of texts in a view.
 const LATEST_LIMIT: usize = 5;
+/// The maximum number of senders of duplicates in a view.
+const SENDERS_LIMIT: usize = 4;
 
 /// The settings of a node.
 #[derive(Clone, Copy, Debug)]
@@ -214,6 +216,26 @@ pub struct View {
     /// How the latest rumor of this node spread.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
+    /// How the newest rumor reached this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest: Option<Arrival>,
+}
+
+/// How a rumor reached a node, as that node has seen it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Arrival {
+    /// The rumor.
+    pub rumor: Rumor,
+    /// The node that sent it first, or the author itself.
+    pub from: NodeId,
+    /// The round of that message; `None` if anti-entropy brought the rumor.
+    pub round: Option<u32>,
+    /// Whether the node still forwards it.
+    pub is_hot: bool,
+    /// The number of redundant copies that have arrived since.
+    pub duplicates: u32,
+    /// The first senders of these copies.
+    pub duplicates_from: Vec<NodeId>,
 }
 
 /// A member, as a node sees it.
@@ -235,6 +257,8 @@ pub struct Gossip {
     /// The hybrid logical clock. It begins at the start time of the process, so that a restarted
     /// node does not repeat its versions.
     clock: u64,
+    /// For observers: see [`Self::newest`].
+    newest: Option<Arrival>,
 }
 
 impl Debug for Gossip {
@@ -254,6 +278,7 @@ impl Gossip {
             membership: Membership::new(me, seeds, random.random()),
             random,
             store: Store::default(),
+            newest: None,
         }
     }
 
@@ -270,12 +295,37 @@ impl Gossip {
         self.store.texts().chain(self.store.entries())
     }
 
+    /// The identity of this process.
+    pub fn id(&self) -> &MemberId {
+        self.membership.me()
+    }
+
+    /// The other members that this node sees in this state, in the order of their ids.
+    pub fn members_in(&self, state: State) -> Vec<NodeId> {
+        let members = self.membership.all().filter(|(_, its)| *its == state);
+        let mut members = members.map(|(id, _)| id.node).collect::<Vec<_>>();
+        members.sort_unstable();
+        members
+    }
+
+    /// The versions of the rumors that this node still forwards.
+    pub fn hot_rumors(&self) -> impl ExactSizeIterator<Item = Version> {
+        self.mongering.hot_rumors.keys().copied()
+    }
+
+    /// How the rumor with the greatest version reached this node.
+    pub fn newest(&self) -> Option<Arrival> {
+        let newest = self.newest.clone()?;
+        let is_hot = self.mongering.hot_rumors.contains_key(&newest.rumor.version);
+        Some(Arrival { is_hot, ..newest })
+    }
+
     fn versions(&self) -> impl Iterator<Item = Version> {
         self.rumors().map(|rumor| rumor.version)
     }
 
     /// Returns a checksum of all versions that does not depend on their order.
-    fn checksum(&self) -> u64 {
+    pub fn checksum(&self) -> u64 {
         self.versions().fold(0, |checksum, Version { time, author }| {
             // The finaliser of SplitMix64.
             let mut bits = time.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ author.0;
@@ -285,14 +335,38 @@ impl Gossip {
         })
     }
 
-    /// Returns false if the rumor is not new.
-    fn learn(&mut self, rumor: &Rumor, out: &mut Outbox<Self>) -> bool {
+    /// Returns false if the rumor is not new. It has no `round` if anti-entropy brings it.
+    fn learn(
+        &mut self,
+        from: NodeId,
+        rumor: &Rumor,
+        round: Option<u32>,
+        out: &mut Outbox<Self>,
+    ) -> bool {
         let is_new = self.store.insert(rumor.clone());
+        self.record_arrival(from, rumor, round);
         if is_new {
             self.clock = self.clock.max(rumor.version.time);
             out.notify(Notification::Learned(rumor.clone()));
         }
         is_new
+    }
+
+    fn record_arrival(&mut self, from: NodeId, rumor: &Rumor, round: Option<u32>) {
+        match &mut self.newest {
+            Some(newest) if rumor.version < newest.rumor.version => (),
+            Some(newest) if rumor.version == newest.rumor.version => {
+                newest.duplicates = newest.duplicates.saturating_add(1);
+                if newest.duplicates_from.len() < SENDERS_LIMIT {
+                    newest.duplicates_from.push(from);
+                }
+            }
+            newest => {
+                let (rumor, is_hot, duplicates_from) = (rumor.clone(), false, Vec::new());
+                *newest =
+                    Some(Arrival { rumor, from, round, is_hot, duplicates: 0, duplicates_from });
+            }
+        }
     }
 
     fn request(&mut self, now: Duration, request: Request, out: &mut Outbox<Self>) {
@@ -349,7 +423,7 @@ impl Gossip {
     ) {
         let mut new = Vec::new();
         for ForwardedRumor { rumor, round } in rumors {
-            if self.learn(&rumor, out) {
+            if self.learn(from, &rumor, Some(round), out) {
                 new.push((rumor.version, round));
             } else {
                 let loses_interest = self.random.random_ratio(1, self.config.k.get());
@@ -428,7 +502,7 @@ impl Gossip {
         if !found.is_empty() {
             out.send(from, Message::PushPull { rumors: found, wanted: Vec::new() });
         }
-        let learned = rumors.iter().filter(|rumor| self.learn(rumor, out)).count();
+        let learned = rumors.iter().filter(|rumor| self.learn(from, rumor, None, out)).count();
         if learned > 0 {
             // There may be more than fits into one message.
             out.send(from, Message::Checksum { checksum: self.checksum() });
@@ -474,7 +548,11 @@ impl Protocol for Gossip {
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         self.mongering.members = self.membership.len();
         match input {
-            Input::Start | Input::Timeout(Timer::Period) => self.start_period(out),
+            Input::Start => {
+                self.membership.start(out);
+                self.start_period(out);
+            }
+            Input::Timeout(Timer::Period) => self.start_period(out),
             Input::Message(from, message) => self.receive(now, from, message, out),
             Input::Unreachable(node) => self.membership.suspect(node, out),
             Input::Timeout(Timer::AntiEntropy) => self.start_anti_entropy(out),
@@ -500,6 +578,7 @@ impl Protocol for Gossip {
             clock: self.clock,
             latest: self.store.texts().rev().take(LATEST_LIMIT).cloned().collect(),
             spread: self.mongering.latest().cloned(),
+            newest: self.newest(),
         }
     }
 }

@@ -14,8 +14,11 @@ use std::num::{NonZeroU8, NonZeroUsize};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use foca::{Foca, Identity, Member, NoCustomBroadcast, PostcardCodec, Runtime as _, State};
+use bytes::{Buf as _, Bytes};
+use foca::{
+    Codec as _, Foca, Header, Identity, Member, NoCustomBroadcast, PostcardCodec, Runtime as _,
+    State,
+};
 use protocol::{NodeId, Outbox};
 use rand10::SeedableRng as _;
 use rand10::rngs::StdRng;
@@ -62,6 +65,25 @@ impl Identity for MemberId {
 
     fn win_addr_conflict(&self, other: &Self) -> bool {
         (self.rejoins, self.started_ms) > (other.rejoins, other.started_ms)
+    }
+}
+
+/// The content of a [`Message::Membership`], for observers.
+#[derive(Debug)]
+pub struct SwimPacket {
+    /// The sender with its incarnation number, the receiver, and the kind of message.
+    pub header: Header<MemberId>,
+    /// The membership updates that travel with it (section 4.1).
+    pub updates: Vec<Member<MemberId>>,
+}
+
+impl SwimPacket {
+    /// Returns `None` if the packet is malformed.
+    pub fn decode(mut packet: &[u8]) -> Option<Self> {
+        let header = PostcardCodec.decode_header(&mut packet).ok()?;
+        let count = packet.try_get_u16().unwrap_or(0);
+        let updates = (0..count).map(|_| PostcardCodec.decode_member(&mut packet).ok());
+        Some(Self { header, updates: updates.collect::<Option<_>>()? })
     }
 }
 
@@ -199,6 +221,13 @@ impl Membership {
         let others = members.iter().filter(|member| member.node != self.me().node).cloned();
         let others = others.map(Member::alive).collect::<Vec<_>>();
         self.run(out, |swim, runtime| swim.apply_many(others.into_iter(), false, runtime));
+    }
+
+    /// Starts to probe the members of [`Self::add_alive`], which ran before timers could be armed.
+    pub(crate) fn start(&self, out: &mut Outbox<Gossip>) {
+        for number in self.state.timers.keys() {
+            out.arm(Timer::Membership(*number), PROTOCOL_PERIOD);
+        }
     }
 
     /// Announces this node to some members that are down, so that they find each other when they

@@ -94,7 +94,7 @@ impl Spread {
 
 /// A rumor that this node still forwards.
 #[derive(Debug)]
-struct HotRumor {
+pub(crate) struct HotRumor {
     received_at: Duration,
     from: NodeId,
     /// The round in which this node received it.
@@ -120,7 +120,7 @@ pub(crate) struct RumorMongering {
     me: NodeId,
     /// The number of members, including this node.
     pub(crate) members: usize,
-    hot_rumors: BTreeMap<Version, HotRumor>,
+    pub(crate) hot_rumors: BTreeMap<Version, HotRumor>,
     local: BTreeMap<Version, LocalRumor>,
     /// Members in random order. Each is chosen once before any is chosen again, so that no member
     /// of a small group is skipped by chance.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use fault_test::{InjectedBug, Model, Mutation, Outcome, Run, simulate};
+use fault_test::{InjectedBug, Model, Mutation, Outcome, Run, SharedObserver, Steppable, simulate};
 use gossip_protocol::{Config, Gossip, MemberId, Message, Notification, Request, Rumor};
-use protocol::{Effect, Input, NodeId, Protocol as _, RequestId};
+use protocol::{Effect, Input, NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -16,21 +16,40 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "no-anti-entropy",
         about: "Members spread rumors, but never run anti-entropy",
-        run: |seed| run(seed, Mutation { effects: skip_anti_entropy, ..Mutation::default() }),
+        run: |seed| run(seed, mutation("no-anti-entropy")),
     },
     InjectedBug {
         name: "compare-counts",
         about: "Anti-entropy compares the number of keys instead of a checksum",
-        run: |seed| {
-            run(seed, Mutation { input: compare_counts, effects: send_count, ..<_>::default() })
-        },
+        run: |seed| run(seed, mutation("compare-counts")),
     },
     InjectedBug {
         name: "keep-first-value",
         about: "A member keeps the first value of a key that it receives, and ignores later ones",
-        run: |seed| run(seed, Mutation { input: keep_first, ..Mutation::default() }),
+        run: |seed| run(seed, mutation("keep-first-value")),
     },
 ];
+
+/// The change that one of the [`BUGS`] makes to the algorithm.
+pub(crate) fn mutation(bug: &str) -> Mutation<Gossip> {
+    let cause = |node, _: &_, _: &_| CAUSE.take().map(|cause| format!("{node} {cause}"));
+    let none = Mutation { cause, ..Mutation::default() };
+    match bug {
+        "no-anti-entropy" => Mutation { effects: skip_anti_entropy, ..none },
+        "compare-counts" => Mutation { input: compare_counts, effects: send_count, ..none },
+        "keep-first-value" => Mutation { input: keep_first, ..none },
+        _ => unreachable!("{bug} is not among the bugs"),
+    }
+}
+
+/// The simulation that one of the [`BUGS`] runs, for a caller that steps through it.
+pub(crate) fn prepare(
+    bug: &str,
+    seed: u64,
+    observer: SharedObserver<Gossip>,
+) -> Box<dyn Steppable<Gossip>> {
+    fault_test::prepare::<GroupModel>(seed, mutation(bug), observer)
+}
 
 thread_local! {
     /// What the bug has done in the current step, as a sentence without its subject.
@@ -39,8 +58,7 @@ thread_local! {
 
 /// Simulates a bug, which strikes often. If some causes name the lost write, keeps only these.
 fn run(seed: u64, mutation: Mutation<Gossip>) -> Run {
-    let cause = |node, _: &_, _: &_| CAUSE.take().map(|cause| format!("{node} {cause}"));
-    let mut run = simulate::<GroupModel>(seed, Mutation { cause, ..mutation });
+    let mut run = simulate::<GroupModel>(seed, mutation);
     let results = super::rumor_checkers::check(&run.history);
     if let Some(violation) = results.into_iter().find_map(|result| result.violation) {
         let write = violation.reason.rsplit(' ').next().unwrap_or_default();
@@ -81,7 +99,7 @@ fn compare_counts(gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gos
         && *checksum == gossip.rumors().count() as u64
     {
         CAUSE.set(Some(format!("has as many keys as {from}, so they exchange nothing")));
-        *checksum = u64::from_str_radix(&gossip.view().checksum, 16).ok()?;
+        *checksum = gossip.checksum();
     }
     Some(input)
 }
@@ -89,7 +107,7 @@ fn compare_counts(gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gos
 fn keep_first(gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gossip>> {
     let mut ignored = Vec::new();
     let mut is_new = |rumor: &Rumor| {
-        let known = gossip.rumors().find(|known| known.key == rumor.key);
+        let known = gossip.rumors().find(|known| known.key.is_some() && known.key == rumor.key);
         ignored
             .extend(known.filter(|known| known.version < rumor.version).map(|_| describe(rumor)));
         known.is_none()

@@ -32,8 +32,13 @@ pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 pub static WARNINGS: &[Warnings] = &[tasks::warnings];
 
 /// The systems whose algorithm can be stepped through in the simulator.
-pub static SIMULATIONS: &[&Simulation] =
-    &[&raft::SIMULATION, &multicast::SIMULATION, &overlay::SIMULATION, &transfer::SIMULATION];
+pub static SIMULATIONS: &[&Simulation] = &[
+    &raft::SIMULATION,
+    &gossip::SIMULATION,
+    &multicast::SIMULATION,
+    &overlay::SIMULATION,
+    &transfer::SIMULATION,
+];
 
 systems! {
     overlay,

@@ -1,0 +1,71 @@
+// Gossip in the simulator: the path of the newest rumor behind the nodes, and its curve beside them.
+
+import { CROWD, Curve, Paths, describeArrival, summarise } from "./spread.js";
+import { truncate } from "/page/format.js";
+
+const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
+const COLOURS = { hot: 3, informed: 0, repaired: 1 };
+
+let cache = { nodes: [], summary: summarise([]) };
+
+/** The summary of a scene. It is computed again only when a node has changed. */
+function summaryOf({ nodes }) {
+  if (nodes.length !== cache.nodes.length || nodes.some((node, at) => node !== cache.nodes[at])) {
+    const running = nodes.filter((node) => node.status !== "down" && node.state);
+    const reports = running.map(({ name, state }) => ({ id: name.slice(1), ...state }));
+    cache = { nodes, summary: summarise(reports) };
+  }
+  return cache.summary;
+}
+
+export function describe({ name, state }, scene) {
+  const arrival = summaryOf(scene).arrivals.get(name.slice(1));
+  const store = state.store.join(" ") + (state.rumors > state.store.length ? " …" : "");
+  const detail = truncate(store, 18);
+  if (!arrival) return { detail };
+  const role = describeArrival(arrival);
+  if (arrival.is_hot) return { role: `${role}, hot`, detail, colour: COLOURS.hot };
+  return { role, detail, colour: arrival.round === null ? COLOURS.repaired : COLOURS.informed };
+}
+
+/** A few nodes stand in a circle. A crowd fills the area, like the seeds of a sunflower. */
+export function place(nodes, area) {
+  const { x, y, width, height, ring, rem } = area;
+  const isCrowd = nodes.length > CROWD;
+  const across = isCrowd
+    ? width / 2 - rem * 1.5
+    : Math.max(ring, Math.min(width / 2 - rem * 11, ring * 1.4));
+  const down = isCrowd ? height / 2 - rem * 1.5 : ring;
+  if (isCrowd) area.radius = Math.min(rem, 0.45 * Math.sqrt((across * down) / nodes.length));
+  const position = (at) => {
+    const angle = isCrowd ? at * GOLDEN_ANGLE : (at / nodes.length) * 2 * Math.PI;
+    const distance = isCrowd ? Math.sqrt((at + 0.5) / nodes.length) : Math.sign(nodes.length - 1);
+    return { x: x + Math.sin(angle) * distance * across, y: y - Math.cos(angle) * distance * down };
+  };
+  return new Map(nodes.map((node, at) => [node.name, position(at)]));
+}
+
+export class Backdrop {
+  constructor() {
+    this.paths = new Paths();
+    this.element = this.paths.element;
+  }
+
+  update(scene) {
+    const [summary, { places }] = [summaryOf(scene), scene];
+    if (summary === this.summary && places === this.places) return;
+    Object.assign(this, { summary, places });
+    this.paths.update(summary, (id) => places.get(`n${id}`), scene.radius * 1.35);
+  }
+}
+
+export class Details {
+  constructor() {
+    this.curve = new Curve();
+    this.element = this.curve.element;
+  }
+
+  update(scene) {
+    this.curve.update(summaryOf(scene));
+  }
+}
