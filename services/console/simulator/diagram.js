@@ -8,11 +8,13 @@ import { clamp } from "/page/values.js";
 /** The most events that are drawn, and how many of them may be routine. */
 const EVENTS_LIMIT = 4000;
 const ROUTINE_LIMIT = 600;
+/** While a crowd plays, the diagram is drawn once in this many frames. */
+const CROWD_FRAMES = 6;
 const COLOURS = ["ink", "soft", "line-strong", "surface", "bad", "fault"];
 
 export class Diagram {
   constructor(app, canvas) {
-    Object.assign(this, { app, canvas, zoom: 1, colours: null });
+    Object.assign(this, { app, canvas, zoom: 1, colours: null, frames: 0 });
     new ResizeObserver(([{ contentRect }]) => {
       this.size = contentRect;
       app.draw();
@@ -39,6 +41,8 @@ export class Diagram {
 
   update(scene) {
     if (!this.size) return;
+    this.frames += 1;
+    if (scene.isCrowded && this.app.player.isPlaying && this.frames % CROWD_FRAMES !== 0) return;
     const { width, height } = this.size;
     const [rem, ratio] = [unit(), devicePixelRatio];
     this.colours ??= readColours();
@@ -111,7 +115,10 @@ export class Diagram {
     for (let index = first; index <= scene.index; index += 1) {
       for (const [id, dropped] of events[index].ended ?? []) {
         const message = scene.run.messages.get(id);
-        if (isDrawn(message)) this.drawMessage(message, events[index].at, 1, dropped);
+        // The one event of `skip` is later than the arrivals that it contains.
+        const { at, node } = events[index];
+        const until = node || dropped ? at : Math.min(at, message.arrives);
+        if (isDrawn(message)) this.drawMessage(message, until, 1, dropped);
       }
       for (const message of events[index].sent ?? []) {
         const isOver = message.dropped && message.arrives <= scene.time;

@@ -18,6 +18,8 @@ const FEW = 10;
 /** The most messages that are drawn. Routine ones are left out first. */
 const MESSAGES_LIMIT = 300;
 const LABELS_LIMIT = 24;
+/** With more messages, a crowd that plays has plain dots, because elements move too slowly. */
+const SWARM = 40;
 
 export class Stage {
   constructor(app, frame, module) {
@@ -29,6 +31,11 @@ export class Stage {
     });
     const [walls, nodes, messages] = [svg("g"), svg("g"), svg("g")];
     this.picture = svg("svg.picture#picture", this.backdrop?.element, walls, nodes, messages);
+    this.swarm = new Keyed(
+      this.picture.appendChild(svg("g.swarm")),
+      (colour) => svg("path", { "data-colour": colour }),
+      (path, dots) => set(path, { d: dots.map(({ x, y }) => `M${x} ${y}h0`).join("") }),
+    );
     this.picture.addEventListener("click", (event) => {
       if (event.target === this.picture) app.select(null);
     });
@@ -76,8 +83,11 @@ export class Stage {
     if (this.partitions !== scene.partitions) this.updatePartitions(scene);
     this.arcs = new Map(scene.timers.filter((it) => it.is_drawn).map((it) => [it.node, it]));
     this.nodes.show(scene.nodes.map((node) => [node.name, node]));
+    const placed = this.placeMessages(scene);
+    const isSwarm = scene.isCrowded && placed.length > SWARM && this.app.player.isPlaying;
+    this.swarm.show(Map.groupBy(isSwarm ? placed : [], (it) => it.message.colour));
     this.messages.show(
-      this.placeMessages(scene).map((it) => [`${scene.runNumber} ${it.message.id}`, it]),
+      (isSwarm ? [] : placed).map((it) => [`${scene.runNumber} ${it.message.id}`, it]),
     );
   }
 
