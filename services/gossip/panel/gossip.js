@@ -145,10 +145,7 @@ export class Drawing {
     }
     const messages = entries.reduce((sum, [, receipt]) => sum + number(receipt.sent), 0);
     const share = `${entries.length} of ${some(number(spread.members), "member")}`;
-    setText(
-      this.title,
-      `The author of the latest rumor has reports of ${share}, which sent ${some(messages, "message")}`,
-    );
+    setText(this.title, `Reports to the author: ${share}, ${some(messages, "message")}`);
     const order = ([a, one], [b, two]) =>
       number(one.after_us) - number(two.after_us) || byName(a, b);
     const cells = ([name, receipt]) =>

@@ -86,9 +86,10 @@ function arrow(from, to, radius, lane) {
     const side = lane * radius + across;
     return `${(from.x + dx * along - dy * side).toFixed(1)} ${(from.y + dy * along + dx * side).toFixed(1)}`;
   };
-  const [end, head] = [length - radius, radius * 0.28];
-  const barb = (side) => `M${point(end)}L${point(end - head, head * side)}`;
-  return `M${point(radius)}L${point(end)}${barb(0.45)}${barb(-0.45)}`;
+  // The head is not at the end, where the label of a node may cover it.
+  const [tip, head] = [radius + (length - 2 * radius) * 0.7, radius * 0.28];
+  const barb = (side) => `M${point(tip)}L${point(tip - head, head * side)}`;
+  return `M${point(radius)}L${point(length - radius)}${barb(0.45)}${barb(-0.45)}`;
 }
 
 const ring = ({ x, y }, r) =>

@@ -6,15 +6,17 @@ import { truncate } from "/page/format.js";
 const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
 const COLOURS = { hot: 3, informed: 0, repaired: 1 };
 
-let cache = { nodes: [], summary: summarise([]) };
+const cache = { nodes: [], summary: summarise([]) };
 
 /** The summary of a scene. It is computed again only when a node has changed. */
 function summaryOf({ nodes }) {
+  if (nodes === cache.nodes) return cache.summary;
   if (nodes.length !== cache.nodes.length || nodes.some((node, at) => node !== cache.nodes[at])) {
     const running = nodes.filter((node) => node.status !== "down" && node.state);
     const reports = running.map(({ name, state }) => ({ id: name.slice(1), ...state }));
-    cache = { nodes, summary: summarise(reports) };
+    cache.summary = summarise(reports);
   }
+  cache.nodes = nodes;
   return cache.summary;
 }
 

@@ -140,9 +140,9 @@ export class Drawing {
     const rows = new Map(nodes.map((node, at) => [node.key, top + at * gap]));
     const { messages, clocks } = latestThatFit(
       [...this.messages.values()],
-      width - left - size * 2,
+      width - left - size * 3.5,
     );
-    const step = (width - left - size * 2) / Math.max(1, clocks.length - 1);
+    const step = (width - left - size * 3.5) / Math.max(1, clocks.length - 1);
     const x = new Map(clocks.map((clock, at) => [clock, left + size + at * step]));
     set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
     this.keyed.show(

@@ -17,12 +17,7 @@ export const colourOf = (id) => `var(--s${id % 8})`;
 export class Queues {
   constructor() {
     const rows = element("tbody");
-    const headings = [
-      "Node",
-      "Clock",
-      "Delivered",
-      "Queue, with the acknowledgements of each text",
-    ];
+    const headings = ["Node", "Clock", "Delivered", "Queue and acknowledgements"];
     const head = headings.map((name) => element("th", { scope: "col" }, name));
     this.element = element("table.queues", element("thead", element("tr", head)), rows);
     this.rows = new Keyed(rows, () => element("tr"), drawRow).inOrder();

@@ -7,7 +7,7 @@ use stepper::{Sentence, Trigger, list};
 use super::labels::{rumors, rumors_in};
 use super::{SimulatedGossip, swim};
 
-pub(super) type Step<'a> = stepper::Step<'a, SimulatedGossip>;
+type Step<'a> = stepper::Step<'a, SimulatedGossip>;
 
 /// In a larger group, only the steps in which a node learns a rumor or a failure are not routine.
 const SMALL_GROUP: usize = 16;

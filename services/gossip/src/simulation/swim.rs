@@ -4,7 +4,9 @@ use gossip_protocol::{Message, Notification, SwimMessage, SwimPacket};
 use protocol::NodeId;
 use stepper::{Sentence, Trigger, list};
 
-use super::sentences::Step;
+use super::SimulatedGossip;
+
+type Step<'a> = stepper::Step<'a, SimulatedGossip>;
 
 const PING: &str = "In each protocol period a node pings one member (SWIM, §3.1)";
 const PING_REQ: &str = "Without an ack, a node asks other members to ping for it (SWIM, §3.1)";
