@@ -1,6 +1,6 @@
 //! The messages between nodes, and the requests and notifications of local clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 use std::time::Duration;
 
@@ -87,6 +87,10 @@ pub struct Token {
     pub receiver: Incarnation,
     /// The nodes whose clients wait for the lock: the queue of Suzuki and Kasami.
     pub requesters: BTreeMap<NodeId, Incarnation>,
+    /// The nodes that have lost their turn because a holder could not reach them. If they ask
+    /// again, they go first.
+    #[serde(default)]
+    pub skipped: BTreeSet<NodeId>,
     /// The time since the last announcement, in microseconds.
     pub since_announce_us: u64,
 }

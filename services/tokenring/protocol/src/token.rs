@@ -7,7 +7,7 @@
 //! one incarnation of its receiver. Copies are thus harmless, and a token that does not arrive is
 //! sent again through all other nodes, which gets it round a broken link.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::{NodeId, Outbox};
@@ -27,6 +27,7 @@ pub(crate) struct TokenState {
     /// Whether this node has made that announcement, so that it knows which nodes respond.
     has_announced: bool,
     requesters: BTreeMap<NodeId, Incarnation>,
+    skipped: BTreeSet<NodeId>,
     /// The number of local clients to serve before the token goes to another requester.
     pub(crate) grants_left: usize,
     pub(crate) lock: Option<HeldLock>,
@@ -40,6 +41,7 @@ impl TokenState {
             announced_at,
             has_announced: false,
             requesters,
+            skipped: BTreeSet::new(),
             grants_left,
             lock: None,
         }
@@ -58,7 +60,7 @@ impl TokenRing {
 
     /// Accepts the token, unless it is a duplicate or superseded.
     pub(crate) fn on_token(&mut self, token: Token, out: &mut Outbox<Self>) {
-        let Token { fencing_token, receiver, requesters, since_announce_us } = token;
+        let Token { fencing_token, receiver, requesters, skipped, since_announce_us } = token;
         if receiver != self.incarnation || fencing_token <= self.highest {
             return;
         }
@@ -69,7 +71,7 @@ impl TokenRing {
         let since_announce = Duration::from_micros(since_announce_us);
         let announced_at = self.now.saturating_sub(since_announce);
         let state = TokenState::new(self.now, self.waiters.len());
-        self.token = Some(TokenState { announced_at, requesters, ..state });
+        self.token = Some(TokenState { announced_at, requesters, skipped, ..state });
         if since_announce < self.config.heartbeat && self.has_fresh_lease() {
             out.arm(Timer::Heartbeat, self.config.heartbeat - since_announce);
         } else {
@@ -181,9 +183,10 @@ impl TokenRing {
     }
 
     fn next_requester(&self) -> Option<(NodeId, Incarnation)> {
-        let requesters = &self.token.as_ref()?.requesters;
-        let mut candidates = self.successors(self.me()).filter(|id| !self.suspected.contains(id));
-        candidates.find_map(|id| Some((id, *requesters.get(&id)?)))
+        let TokenState { requesters, skipped, .. } = self.token.as_ref()?;
+        let candidates = self.successors(self.me()).filter(|id| !self.suspected.contains(id));
+        let candidates = candidates.filter_map(|id| Some((id, *requesters.get(&id)?)));
+        candidates.min_by_key(|(id, _)| !skipped.contains(id))
     }
 
     fn next_neighbour(&self) -> Option<(NodeId, Incarnation)> {
@@ -194,13 +197,15 @@ impl TokenRing {
     fn pass(&mut self, to: NodeId, receiver: Incarnation, out: &mut Outbox<Self>) {
         let Some(state) = self.drop_token(out) else { return };
         let Some(fencing_token) = self.highest.next() else { return };
-        let mut requesters = state.requesters;
+        let TokenState { mut requesters, mut skipped, announced_at, .. } = state;
+        skipped.extend(requesters.keys().filter(|id| self.suspected.contains(id)));
+        skipped.remove(&to);
         requesters.retain(|id, _| *id != to && !self.suspected.contains(id));
         if !self.waiters.is_empty() {
             requesters.insert(self.me(), self.incarnation);
         }
-        let since_announce_us = (self.now - state.announced_at).as_micros() as u64;
-        let token = Token { fencing_token, receiver, requesters, since_announce_us };
+        let since_announce_us = (self.now - announced_at).as_micros() as u64;
+        let token = Token { fencing_token, receiver, requesters, skipped, since_announce_us };
         self.advance(fencing_token, to);
         self.passed = Some((to, token));
         self.send_passed_token(out);
