@@ -1,5 +1,6 @@
-// Draws the ring, the token as it moves from node to node, and the holder of the lock.
+// Draws the ring, the token as it moves from node to node, the clients and the leases.
 
+import { Leases, drawMarks } from "./leases.js";
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
 import { truncate, some } from "/page/format.js";
@@ -13,7 +14,8 @@ export class Drawing {
     this.flights = new Flights();
     this.rim = svg("circle.rim");
     this.nodes = svg("g");
-    this.marker = svg("circle");
+    this.marks = svg("g");
+    this.leases = new Leases();
     this.fencingToken = svg("text.big-under", { "text-anchor": "middle", dy: "0.35em" });
     this.lock = svg("text.glyph-role", { "text-anchor": "middle" });
     this.picture = svg(
@@ -23,10 +25,10 @@ export class Drawing {
       this.fencingToken,
       this.lock,
       this.nodes,
-      svg("g.flight-response", this.marker),
+      this.marks,
       this.flights.layer,
     );
-    this.element = element("div.frame", this.picture);
+    this.element = element("div.frame", this.picture, this.leases.element);
     this.keyed = new Keyed(
       this.nodes,
       (_key, { node }) =>
@@ -63,15 +65,21 @@ export class Drawing {
       set(this.rim, { cx: middle, cy: middle, r: radius });
       set(this.fencingToken, { x: middle, y: middle });
       set(this.lock, { x: middle, y: middle + size * 2 });
-      set(this.marker, { r: size * 0.55 });
       this.keyed.reset();
     }
     this.keyed.show(members.map((member) => [member.node.key, member]));
     enter(this.keyed.elements.values());
+    const centre = { x: middle, y: middle };
+    const marks = members.map(({ node, spot }) => drawMarks(node, spot, centre, size * 1.6));
+    this.marks.replaceChildren(svg("g", marks));
+    this.leases.update(
+      members.map(({ node }) => node),
+      (node) => number(record(node.view).clock_ms),
+    );
     this.drawToken(members, jumped);
   }
 
-  /** Draws the token at the holder with the highest fencing token. */
+  /** Writes the highest fencing token in the middle, and lets the token fly to its new holder. */
   drawToken(members, jumped) {
     const held = members.filter(({ view }) => view.has_token === true);
     const holder = held
@@ -85,11 +93,8 @@ export class Drawing {
       this.lock,
       lock.fencing_token ? truncate(`locked${label ? `: ${label}` : ""}`, 40) : "free",
     );
-    set(this.marker, { visibility: holder ? "visible" : "hidden" });
     if (!holder) return;
-    const size = unit();
-    const spot = { x: holder.spot.x + size * 1.6, y: holder.spot.y - size * 1.6 };
-    set(this.marker, { cx: spot.x, cy: spot.y });
+    const { spot } = holder;
     if (this.spot && !jumped && this.holder !== holder.node.key) {
       this.flights.launch({ from: this.spot, to: spot, kind: "response", lasts: 250 });
     }

@@ -9,6 +9,7 @@ mod machines;
 mod prompt;
 mod role;
 mod service;
+mod simulation;
 mod storage;
 mod workload;
 
@@ -19,6 +20,7 @@ use command::Panel;
 use self::checks::LockChecks;
 pub use self::commands::COMMANDS;
 pub use self::role::{NODE, ROLES};
+pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
 /// The lease of a lock, unless the client sets another.
@@ -38,6 +40,10 @@ pub static PANEL: Panel = Panel {
     system: "tokenring",
     title: "Token ring",
     about: "One token circulates in a ring. The node that holds it grants the lock to a client.",
-    scripts: &[("tokenring.js", include_str!("../panel/tokenring.js"))],
+    scripts: &[
+        ("tokenring.js", include_str!("../panel/tokenring.js")),
+        ("leases.js", include_str!("../panel/leases.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
     checks: || Box::<LockChecks>::default(),
 };

@@ -1,7 +1,7 @@
 //! The workload of `ensemble test tokenring`: clients compete for the lock, and record for how long
 //! they believe that they hold it.
 
-mod bugs;
+pub(crate) mod bugs;
 mod checkers;
 mod wrapper;
 

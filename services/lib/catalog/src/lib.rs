@@ -36,6 +36,7 @@ pub static SIMULATIONS: &[&Simulation] = &[
     &raft::SIMULATION,
     &gossip::SIMULATION,
     &multicast::SIMULATION,
+    &tokenring::SIMULATION,
     &overlay::SIMULATION,
     &transfer::SIMULATION,
 ];

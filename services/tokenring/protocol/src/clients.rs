@@ -32,7 +32,7 @@ pub(crate) struct HeldLock {
     request_id: RequestId,
     pub(crate) fencing_token: FencingToken,
     pub(crate) lock: Lock,
-    until: Duration,
+    pub(crate) until: Duration,
 }
 
 impl TokenRing {

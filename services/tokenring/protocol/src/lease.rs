@@ -36,7 +36,7 @@ pub(crate) struct Lease {
     /// The time until which the promise of each node certainly lasts.
     promises: BTreeMap<NodeId, Duration>,
     /// The time until which the promises of a majority last.
-    end: Duration,
+    pub(crate) end: Duration,
     /// The earliest time for the next [`LeaseRequest`].
     next_request_at: Duration,
 }

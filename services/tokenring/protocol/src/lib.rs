@@ -268,6 +268,10 @@ impl Protocol for TokenRing {
     }
 
     fn view(&self) -> View {
-        View::of(self)
+        View::of(self, self.now)
+    }
+
+    fn view_at(&self, now: Duration) -> View {
+        View::of(self, now)
     }
 }

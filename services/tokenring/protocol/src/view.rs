@@ -1,17 +1,34 @@
 //! The state of a node that the console and `ensemble tokenring status` show.
 
+use std::time::Duration;
+
 use protocol::NodeId;
 use serde::Serialize;
 
 use crate::clients::HeldLock;
 use crate::lease::Readiness;
-use crate::{FencingToken, TokenRing};
+use crate::{FencingToken, Incarnation, TokenRing};
 
-/// The state of a node.
+/// The maximum number of waiting clients that a view names.
+const MAX_WAITERS: usize = 5;
+
+/// The state of a node. Times are on its own clock, which begins with each incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct View {
     /// The name of the node.
     pub name: String,
+    /// The present incarnation.
+    pub incarnation: Incarnation,
+    /// The time of this view.
+    pub clock_ms: u64,
+    /// The end of the node's lease.
+    pub lease_end_ms: u64,
+    /// The end of the node's promise not to vote for a new token.
+    pub promise_end_ms: u64,
+    /// The length of a new promise.
+    pub token_timeout_ms: u64,
+    /// The last round that the node has voted for or acknowledged.
+    pub round: u64,
     /// The highest fencing token that the node has seen.
     pub fencing_token: FencingToken,
     /// The last known holder of the token.
@@ -27,6 +44,8 @@ pub struct View {
     pub lock: Option<LockView>,
     /// The number of clients that wait at this node.
     pub waiting: usize,
+    /// The labels of the first of these clients.
+    pub waiters: Vec<String>,
     /// The number of locks that this node has granted.
     pub locks: u64,
     /// How many of these locks were revoked.
@@ -42,6 +61,8 @@ pub struct LockView {
     pub fencing_token: FencingToken,
     /// The purpose of the lock.
     pub label: String,
+    /// The end of the client's lease.
+    pub end_ms: u64,
 }
 
 /// A node of the ring.
@@ -56,7 +77,9 @@ pub struct MemberView {
 }
 
 impl View {
-    pub(crate) fn of(node: &TokenRing) -> Self {
+    pub(crate) fn of(node: &TokenRing, now: Duration) -> Self {
+        let ms = |time: Duration| time.as_millis() as u64;
+        let waiters = node.waiters.iter().take(MAX_WAITERS);
         let name = |id: &NodeId| node.config.ring.get(id).map(|member| member.name.clone());
         let lock = node.token.as_ref().and_then(|state| state.lock.as_ref());
         let member = |(id, member): (&NodeId, &crate::Member)| MemberView {
@@ -66,16 +89,24 @@ impl View {
         };
         Self {
             name: name(&node.config.me).unwrap_or_default(),
+            incarnation: node.incarnation,
+            clock_ms: ms(now),
+            lease_end_ms: ms(node.lease.end),
+            promise_end_ms: ms(node.promise.until),
+            token_timeout_ms: ms(node.config.token_timeout),
+            round: node.round.unwrap_or(0),
             fencing_token: node.highest,
             holder: node.holder.as_ref().and_then(name),
             is_ready: node.readiness == Readiness::Ready,
             is_voter: node.round.is_some(),
             has_token: node.token.is_some(),
-            lock: lock.map(|HeldLock { fencing_token, lock, .. }| LockView {
+            lock: lock.map(|HeldLock { fencing_token, lock, until, .. }| LockView {
                 fencing_token: *fencing_token,
                 label: lock.label.clone(),
+                end_ms: ms(*until),
             }),
             waiting: node.waiters.len(),
+            waiters: waiters.map(|waiter| waiter.lock.label.clone()).collect(),
             locks: node.locks,
             revoked: node.revoked,
             ring: node.config.ring.iter().map(member).collect(),

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use fault_test::{FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, simulate};
+use fault_test::{
+    FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, SharedObserver, Steppable,
+    simulate,
+};
 use protocol::{Effect, NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -12,33 +15,50 @@ use tokenring_protocol::{Config, Event, Grant, Lock, Member, Notification, Reque
 const HEARTBEAT: Duration = Duration::from_millis(20);
 const TOKEN_TIMEOUT: Duration = Duration::from_millis(180);
 
+/// The bug that changes the configuration: each node is a quorum by itself.
+pub(crate) const REGENERATE_ALONE: &str = "regenerate-alone";
+
 pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
-        name: "regenerate-alone",
+        name: REGENERATE_ALONE,
         about: "A node that misses the token creates a new one without asking a majority",
-        run: |seed| {
-            let cause = |node, _: &_, effects: &[_]| {
-                let token = created(effects)?;
-                Some(format!("{node} misses the token, and creates {token} without a majority"))
-            };
-            simulate::<Partitioned>(seed, Mutation { cause, ..Mutation::default() })
-        },
+        run: |seed| simulate::<Partitioned>(seed, mutation(REGENERATE_ALONE)),
     },
     InjectedBug {
         name: "forget-round",
         about: "A restarted node votes as if it had never taken part in a round",
-        run: |seed| {
-            let records = |rounds: Vec<u64>| rounds.iter().map(|_| 0).collect();
-            let cause = |node, _: &_, effects: &[_]| {
-                let token = created(effects)?;
-                Some(format!(
-                    "{node} creates {token}, although restarted voters forget their rounds"
-                ))
-            };
-            simulate::<Nodes>(seed, Mutation { records, cause, ..Mutation::default() })
-        },
+        run: |seed| simulate::<Nodes>(seed, mutation("forget-round")),
     },
 ];
+
+/// The change that one of the [`BUGS`] makes to the algorithm.
+pub(crate) fn mutation(bug: &str) -> Mutation<TokenRing> {
+    if bug == REGENERATE_ALONE {
+        let cause = |node, _: &_, effects: &[_]| {
+            let token = created(effects)?;
+            Some(format!("{node} misses the token, and creates {token} without a majority"))
+        };
+        return Mutation { cause, ..Mutation::default() };
+    }
+    let records = |rounds: Vec<u64>| rounds.iter().map(|_| 0).collect();
+    let cause = |node, _: &_, effects: &[_]| {
+        let token = created(effects)?;
+        Some(format!("{node} creates {token}, although restarted voters forget their rounds"))
+    };
+    Mutation { records, cause, ..Mutation::default() }
+}
+
+/// The simulation that one of the [`BUGS`] runs, for a caller that steps through it.
+pub(crate) fn prepare(
+    bug: &str,
+    seed: u64,
+    observer: SharedObserver<TokenRing>,
+) -> Box<dyn Steppable<TokenRing>> {
+    match bug {
+        REGENERATE_ALONE => fault_test::prepare::<Partitioned>(seed, mutation(bug), observer),
+        _ => fault_test::prepare::<Nodes>(seed, mutation(bug), observer),
+    }
+}
 
 /// Returns the token that a step has created, unless it is the first one of the ring.
 fn created(effects: &[Effect<TokenRing>]) -> Option<String> {

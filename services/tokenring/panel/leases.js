@@ -1,0 +1,92 @@
+// Draws what each node has: the token, its clients, and its lease and promise as they run down.
+
+import { Keyed, element, set, setText, svg, unit } from "/page/dom.js";
+import { truncate } from "/page/format.js";
+import { clamp, list, number, record, text } from "/page/values.js";
+
+/** A fencing token as `tROUND.CREATOR.COUNT`. */
+export function tokenName(value) {
+  const token = number(value);
+  return `t${Math.floor(token / 1e12)}.${Math.floor(token / 1e9) % 1000}.${token % 1e9}`;
+}
+
+export const clientName = (label) => truncate(text(label), 12) || "a client";
+
+/** The view of a node. One that is down has lost its token and its clients. */
+const viewOf = (node) => (node.health === "unreachable" ? {} : record(node.view));
+
+/** The token and the clients of a node at `spot`, on the side that faces `middle`. */
+export function drawMarks(node, spot, middle, radius) {
+  const [view, rem] = [viewOf(node), unit()];
+  const inwards = Math.atan2(middle.y - spot.y, middle.x - spot.x);
+  const mark = (kind, turn, r, title) => {
+    const distance = radius + rem * 0.5 + r;
+    const cx = spot.x + Math.cos(inwards + turn) * distance;
+    const cy = spot.y + Math.sin(inwards + turn) * distance;
+    const square = { x: cx - r, y: cy - r, width: 2 * r, height: 2 * r };
+    return svg(`rect.${kind}`, { ...square, rx: kind === "token" ? r : 1 }, svg("title", title));
+  };
+  return [
+    view.has_token === true && mark("token", 0, rem * 0.65, tokenName(view.fencing_token)),
+    view.lock && mark("caller.holds", -0.6, rem * 0.33, clientName(record(view.lock).label)),
+    list(view.waiters)
+      .slice(0, 5)
+      .map((label, at) => mark("caller", 0.6 + at * 0.32, rem * 0.3, clientName(label))),
+  ];
+}
+
+export class Leases {
+  constructor() {
+    const heads = ["Node", "Token", "Lock", "Waiting", "Lease", "Promise"];
+    const body = element("tbody");
+    const head = element(
+      "thead",
+      element(
+        "tr",
+        heads.map((it) => element("th", it)),
+      ),
+    );
+    const legend = element(
+      "ul.legend",
+      element("li", element("i.swatch.token"), "token"),
+      element("li", element("i.swatch.block.caller.holds"), "client with the lock"),
+      element("li", element("i.swatch.block.caller"), "waiting client"),
+    );
+    this.element = element("div.leases", element("table#leases", head, body), legend);
+    this.rows = new Keyed(body, makeRow, drawRow).inOrder();
+  }
+
+  /** `clockOf(node)` returns the present time on the clock of a node, in ms. */
+  update(nodes, clockOf) {
+    this.rows.show(nodes.map((node) => [node.key, { node, clock: clockOf(node) }]));
+  }
+}
+
+function makeRow() {
+  const [name, token, waiting] = [element("th"), element("td"), element("td")];
+  const [lock, lease, promise] = ["lock", "lease", "promise"].map((kind) =>
+    element("div.time-left", { "data-kind": kind }),
+  );
+  const cells = [name, token, element("td", lock), waiting, element("td", lease)];
+  const node = element("tr", cells, element("td", promise));
+  return { node, name, token, lock, waiting, lease, promise };
+}
+
+function drawRow(row, { node, clock }) {
+  const view = viewOf(node);
+  const drawBar = (bar, end, prefix = "") => {
+    const left = Math.max(0, number(end) - clock);
+    const share = clamp(left / number(view.token_timeout_ms, 1), 0, 1);
+    const time = left < 1000 ? `${Math.ceil(left)} ms` : `${(left / 1000).toFixed(1)} s`;
+    bar.style.setProperty("--left", `${(share * 100).toFixed(1)}%`);
+    set(setText(bar, prefix + (left > 0 ? time : "ended")), { hidden: !number(end) });
+  };
+  const [lock, waiters] = [record(view.lock), list(view.waiters).slice(0, 2).map(clientName)];
+  const more = number(view.waiting) - waiters.length;
+  setText(row.name, truncate(node.name, 12));
+  setText(row.token, view.has_token === true ? tokenName(view.fencing_token) : "");
+  setText(row.waiting, waiters.join(", ") + (more > 0 ? ` +${more}` : ""));
+  drawBar(row.lock, lock.end_ms, `${clientName(lock.label)}: `);
+  drawBar(row.lease, view.lease_end_ms);
+  drawBar(row.promise, view.promise_end_ms);
+}
