@@ -1,10 +1,11 @@
 // Draws the Chord ring to scale: each node at its position, its key range as an arc, the fingers of
 // the selected node as chords, and the path of a lookup hop by hop.
 
-import { angle, arc, bent, fingers, point, ring, spread } from "./geometry.js";
+import { angle, arc, point, ring, spread } from "./geometry.js";
+import { drawFingers, drawHops, drawKey, fingerTable, listHops } from "./routing.js";
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
-import { count, truncate, short, some, span } from "/page/format.js";
+import { count, truncate, short, some } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 import { clamp, list, number, place, record, text } from "/page/values.js";
@@ -67,10 +68,11 @@ export class Drawing {
     this.rows = element("tbody#chord-table");
     this.keyedRows = new Keyed(this.rows, (key) => row(key, app), drawRow).inOrder();
     this.hops = element("ol.hops#chord-path");
+    this.fingers = element("div#chord-fingers");
     this.element = element(
       "div.halves",
       element("div.stack", this.frame, legend()),
-      element("div.stack", this.hops, this.nodes()),
+      element("div.stack", this.hops, this.fingers, this.nodes()),
     );
   }
 
@@ -161,7 +163,6 @@ export class Drawing {
         }
       }
       this.positions = new Map(layout.members.map((each) => [each.node.key, each]));
-      this.byId = new Map(layout.members.map((each) => [each.at, each]));
       Object.assign(this, { layout, shown: app.state.nodes, width, size: unit() });
       this.keyedRows.show(layout.members.map((each) => [each.node.key, { member: each, layout }]));
     }
@@ -227,29 +228,12 @@ export class Drawing {
   drawFingers(member) {
     if (member?.node === this.fingersOf && member?.position === this.fingersPosition) return;
     Object.assign(this, { fingersOf: member?.node, fingersPosition: member?.position });
-    if (!member) {
-      this.fingerLayer.replaceChildren();
-      return;
-    }
-    const line = (at, kind, name) => {
-      const to = angle(at, this.layout.bits);
-      const d = bent(this.middle, this.rim, member.angle, to);
-      return svg(kind, { d }, svg("title", `${name} node ${at}`));
-    };
-    const lines = (peers, kind, name) =>
-      peers
-        .map((each) => place(record(each).id))
-        .filter((at) => at !== null)
-        .map((at) => line(at, kind, name));
-    const { successors, predecessor, suspected } = member.view;
-    this.fingerLayer.replaceChildren(
-      ...fingers(member).map(({ at, first, length }) =>
-        line(at, "path.finger", `finger ${first}${length > 1 ? `–${first + length - 1}` : ""}:`),
-      ),
-      ...lines(list(successors).slice(0, 1), "path.finger.successor", "successor:"),
-      ...lines([predecessor], "path.finger.predecessor", "predecessor:"),
-      ...lines(list(suspected), "path.finger.lost", "suspects"),
-    );
+    this.fingerLayer.replaceChildren(...(member ? drawFingers(member, this.circle()) : []));
+    this.fingers.replaceChildren(...(member ? [fingerTable(member, this.layout.bits)] : []));
+  }
+
+  circle() {
+    return { middle: this.middle, rim: this.rim, bits: this.layout.bits };
   }
 
   /** Draws the latest lookup of any user. */
@@ -267,24 +251,7 @@ export class Drawing {
   showLookup(response) {
     const path = list(response.path).map(record).slice(0, 64);
     this.flights.clear();
-    this.hops.replaceChildren(
-      ...path.map((hop, at) =>
-        element(
-          "li",
-          { "data-hop": at, "data-responded": hop.responded !== false ? "yes" : "no" },
-          element("b", short(text(hop.id, "?"), 22)),
-          ` ${truncate(text(hop.reason), 60)}`,
-          element(
-            "span.soft.numbers",
-            hop.responded === false
-              ? " did not respond"
-              : typeof hop.latency_us === "number"
-                ? ` ${span(hop.latency_us)}`
-                : "",
-          ),
-        ),
-      ),
-    );
+    this.hops.replaceChildren(...listHops(path));
     Object.assign(this, { response, lookupPath: path });
     this.drawPath(true);
   }
@@ -296,23 +263,9 @@ export class Drawing {
     if (!this.response) return;
     const { response, lookupPath: path } = this;
     this.flights.clear();
-    const where = path.map((hop) => this.byId.get(place(hop.id))?.dot);
-    const at = place(response.id);
-    const target = at === null ? null : point(this.middle, this.rim, angle(at, this.layout.bits));
-    const drawn = [];
-    for (let step = 1; step < where.length; step += 1) {
-      const [from, to] = [where[step - 1], where[step]];
-      if (!from || !to || from === to) continue;
-      const line = svg("line", {
-        class: path[step].responded === false ? "hop hop-lost" : "hop",
-        x1: from.x,
-        y1: from.y,
-        x2: to.x,
-        y2: to.y,
-        visibility: moving ? "hidden" : "visible",
-      });
-      drawn.push(line);
-      if (!moving) continue;
+    const hops = drawHops(path, this.circle());
+    for (const { step, from, to, shape } of moving ? hops : []) {
+      set(shape, { visibility: "hidden" });
       this.flights.launch({
         from,
         to,
@@ -321,18 +274,13 @@ export class Drawing {
         label: String(step),
         after: (step - 1) * HOP_MS,
         lasts: HOP_MS,
-        done: () => line.setAttribute("visibility", "visible"),
+        done: () => set(shape, { visibility: "visible" }),
       });
     }
-    if (target)
-      drawn.push(
-        svg(
-          "g.key-marker",
-          { transform: `translate(${target.x} ${target.y}) scale(${this.size / 15})` },
-          svg("path", { d: "M0-8 8 0 0 8-8 0Z" }),
-          svg("title", `id of the key: ${at}`),
-        ),
-      );
+    const drawn = hops.map((hop) => hop.shape);
+    const at = place(response.id);
+    if (at !== null)
+      drawn.push(drawKey(at, point(this.middle, this.rim, angle(at, this.layout.bits))));
     this.pathLayer.replaceChildren(...drawn);
   }
 

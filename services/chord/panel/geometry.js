@@ -1,6 +1,6 @@
 // The geometry of the Chord ring: positions as BigInt, angles clockwise from the top. Pure.
 
-import { byName, list, number, place, record } from "/page/values.js";
+import { byName, number, place, record } from "/page/values.js";
 
 const RESOLUTION = 1n << 48n;
 
@@ -88,16 +88,4 @@ export function ring(nodes) {
     each.from = before === null ? null : angle(before, size);
   }
   return { bits: size, members };
-}
-
-/** The runs of equal fingers of a member: id, first index, length. Drops malformed ones. */
-export function fingers(member) {
-  return list(member.view.fingers)
-    .map(record)
-    .map(({ index, count, peer }) => ({
-      first: number(index),
-      length: number(count, 1),
-      at: place(record(peer).id),
-    }))
-    .filter((each) => each.at !== null && each.at !== member.at);
 }

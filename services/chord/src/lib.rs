@@ -14,6 +14,7 @@
 //! | `commands.rs` | `ensemble chord …`, in the terminal, the shell and the console |
 //! | `checks.rs` | its guarantees, checked on the views of its nodes |
 //! | `workload.rs` | what `ensemble test chord` does, and the bugs that it can inject |
+//! | `simulation.rs`, `lessons/` | `ensemble simulate chord`: sentences, invariants and lessons |
 
 mod checks;
 pub mod client;
@@ -22,6 +23,7 @@ mod id_scheme;
 mod node_table;
 mod role;
 mod service;
+mod simulation;
 mod validation;
 mod wire;
 mod workload;
@@ -31,6 +33,7 @@ use command::Panel;
 use self::checks::ChordChecks;
 pub use self::commands::COMMANDS;
 pub use self::role::{NODE, REGISTRY, ROLES};
+pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
 /// The page in the console.
@@ -40,6 +43,8 @@ pub static PANEL: Panel = Panel {
     about: "A hash ring: every node finds any key in a few hops, and each key is on several nodes.",
     scripts: &[
         ("chord.js", include_str!("../panel/chord.js")),
+        ("routing.js", include_str!("../panel/routing.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
         ("geometry.js", include_str!("../panel/geometry.js")),
     ],
     checks: || Box::<ChordChecks>::default(),

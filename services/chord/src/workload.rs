@@ -1,7 +1,7 @@
 //! What `ensemble test chord` does: clients save, overwrite, remove and find the same keys through
 //! all nodes. Every value is unique, so a read names the write that it has seen.
 
-mod bugs;
+pub(crate) mod bugs;
 mod checkers;
 
 use std::collections::BTreeSet;

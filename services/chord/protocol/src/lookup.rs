@@ -61,6 +61,13 @@ pub(crate) enum Goal {
 }
 
 impl Chord {
+    /// The id and the known path of the newest unfinished lookup for a local caller.
+    pub fn newest_lookup(&self) -> Option<(Id, &[Hop])> {
+        let lookups = self.callers.values().filter_map(|request_id| self.lookups.get(request_id));
+        let lookup = lookups.max_by_key(|lookup| lookup.started_at)?;
+        Some((lookup.target, &lookup.path))
+    }
+
     pub(crate) fn on_execute(
         &mut self,
         caller: RequestId,

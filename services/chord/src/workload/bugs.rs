@@ -9,7 +9,10 @@ use chord_protocol::{
     Action, Body, Chord, Config, Event, Id, IdSpace, Message, Mode, Notification, Operation,
     OperationError, Outcome as ChordOutcome, Peer, PeerResponse, Request, Timer,
 };
-use fault_test::{FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, Run, simulate};
+use fault_test::{
+    FaultProfile, FaultRate, InjectedBug, Model, Mutation, Outcome, SharedObserver, Steppable,
+    simulate,
+};
 use protocol::{Effect, Input, NodeId, RequestId, Trace};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -19,24 +22,36 @@ pub(super) static BUGS: &[InjectedBug] = &[
     InjectedBug {
         name: "forget-silent-nodes",
         about: "A node that is cut off takes the others for dead, and continues as a smaller ring",
-        run: |seed| run(seed, forget_silent_nodes, describe_forgetting),
+        run: |seed| simulate::<RingModel>(seed, mutation("forget-silent-nodes")),
     },
     InjectedBug {
         name: "skip-anti-entropy",
         about: "A node takes over an interval without comparing its keys with the other replicas",
-        run: |seed| {
-            run(seed, skip_anti_entropy, |node, _, effects| {
-                Some(format!("{}, without fetching the keys", election(node, effects)?.0))
-            })
-        },
+        run: |seed| simulate::<RingModel>(seed, mutation("skip-anti-entropy")),
     },
 ];
 
-type ChangeInput = fn(&Chord, Input<Chord>) -> Option<Input<Chord>>;
-type Cause = fn(NodeId, &Chord, &[Effect<Chord>]) -> Option<String>;
+/// The change that one of the [`BUGS`] makes to the algorithm.
+pub(crate) fn mutation(bug: &str) -> Mutation<Chord> {
+    let none = Mutation::default();
+    match bug {
+        "forget-silent-nodes" => {
+            Mutation { input: forget_silent_nodes, cause: describe_forgetting, ..none }
+        }
+        "skip-anti-entropy" => {
+            Mutation { input: skip_anti_entropy, cause: describe_skipping, ..none }
+        }
+        _ => unreachable!("{bug} is not among the bugs"),
+    }
+}
 
-fn run(seed: u64, input: ChangeInput, cause: Cause) -> Run {
-    simulate::<RingModel>(seed, Mutation { input, cause, ..Mutation::default() })
+/// The simulation that one of the [`BUGS`] runs, for a caller that steps through it.
+pub(crate) fn prepare(
+    bug: &str,
+    seed: u64,
+    observer: SharedObserver<Chord>,
+) -> Box<dyn Steppable<Chord>> {
+    fault_test::prepare::<RingModel>(seed, mutation(bug), observer)
 }
 
 /// Replaces the timeout of a request by the operator's decision to give up the silent nodes.
@@ -74,6 +89,10 @@ fn election(node: NodeId, effects: &[Effect<Chord>]) -> Option<(String, usize)> 
 fn describe_forgetting(node: NodeId, _: &Chord, effects: &[Effect<Chord>]) -> Option<String> {
     let (text, size) = election(node, effects)?;
     (size < 3).then(|| format!("{text}, without a quorum of the old group"))
+}
+
+fn describe_skipping(node: NodeId, _: &Chord, effects: &[Effect<Chord>]) -> Option<String> {
+    Some(format!("{}, without fetching the keys", election(node, effects)?.0))
 }
 
 const BITS: u32 = 3;

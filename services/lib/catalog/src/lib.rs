@@ -34,6 +34,7 @@ pub static WARNINGS: &[Warnings] = &[tasks::warnings];
 /// The systems whose algorithm can be stepped through in the simulator.
 pub static SIMULATIONS: &[&Simulation] = &[
     &raft::SIMULATION,
+    &chord::SIMULATION,
     &gossip::SIMULATION,
     &multicast::SIMULATION,
     &tokenring::SIMULATION,

@@ -1,0 +1,135 @@
+// Draws how Chord routes: the finger table of a node, and each hop of a lookup with its finger.
+// Fingers count from 1, as in the paper. A hop is {id, reason, responded, latency_us}.
+
+import { angle, bent, point } from "./geometry.js";
+import { element, svg, unit } from "/page/dom.js";
+import { short, span, truncate } from "/page/format.js";
+import { clamp, list, number, place, record, text } from "/page/values.js";
+
+/** With more bits, equal fingers share a row. */
+const ROWS_LIMIT = 10;
+
+/** The runs of equal fingers in a view: the first and the last finger, and their node. */
+function runsOf(view) {
+  return list(view.fingers)
+    .slice(0, 64)
+    .map(record)
+    .map(({ index, count, peer }) => {
+      const first = clamp(Math.round(number(index)), 0, 63) + 1;
+      const last = clamp(first + Math.round(number(count, 1)) - 1, first, 64);
+      return { first, last, at: place(record(peer).id) };
+    })
+    .filter((run) => run.at !== null);
+}
+
+const nameOf = ({ first, last }) => (first === last ? `${first}` : `${first}–${last}`);
+
+/** The number of the finger that has led to a hop, or null. */
+export const fingerOf = (hop) => Number(/^finger (\d+)/.exec(text(hop?.reason))?.[1]) || null;
+
+/** The fingers and neighbours of a member, as chords of the circle {middle, rim, bits}. */
+export function drawFingers(member, { middle, rim, bits }) {
+  const line = (at, kind, name) => {
+    const d = bent(middle, rim, member.angle, angle(at, bits));
+    return svg(kind, { d }, svg("title", `${name} node ${at}`));
+  };
+  const lines = (peers, kind, name) =>
+    peers
+      .map((each) => place(record(each).id))
+      .filter((at) => at !== null)
+      .map((at) => line(at, kind, name));
+  const { successors, predecessor, suspected } = member.view;
+  return [
+    ...runsOf(member.view)
+      .filter((run) => run.at !== member.at)
+      .map((run) => line(run.at, "path.finger", `finger ${nameOf(run)}:`)),
+    ...lines(list(successors).slice(0, 1), "path.finger.successor", "successor:"),
+    ...lines([predecessor], "path.finger.predecessor", "predecessor:"),
+    ...lines(list(suspected), "path.finger.lost", "suspects"),
+  ];
+}
+
+/**
+ * The hops of a lookup on the circle. Returns for each one its `step`, its ends `from` and `to`,
+ * and its `shape`.
+ */
+export function drawHops(path, { middle, rim, bits }) {
+  const [drawn, labels, rem] = [[], [], unit()];
+  let before = null;
+  for (const [step, hop] of path.entries()) {
+    const at = place(hop.id);
+    if (at === null) continue;
+    const theta = angle(at, bits);
+    if (before !== null && before !== theta) {
+      const [from, to] = [point(middle, rim, before), point(middle, rim, theta)];
+      const kind = hop.responded === false ? "hop hop-lost" : "hop";
+      const d = bent(middle, rim, before, theta);
+      const shape = svg("g", { class: kind, visibility: "visible" }, svg("path", { d }));
+      // The label is inside the bend, and moves on towards the middle until it is free.
+      const [x, y] = [(from.x + to.x) / 2 - middle, (from.y + to.y) / 2 - middle];
+      const label = [0.62, 0.48, 0.34, 0.2]
+        .map((share) => ({ x: middle + x * share, y: middle + y * share }))
+        .find((it) => !labels.some((other) => isNear(it, other, rem)));
+      if (label && fingerOf(hop)) {
+        labels.push(label);
+        shape.append(svg("text", { ...label, dy: "0.35em" }, `finger ${fingerOf(hop)}`));
+      }
+      drawn.push({ step, from, to, shape });
+    }
+    // After a silent node, the lookup continues at the one before it.
+    if (hop.responded !== false) before = theta;
+  }
+  return drawn;
+}
+
+const isNear = (a, b, rem) => Math.abs(a.x - b.x) < rem * 3.8 && Math.abs(a.y - b.y) < rem * 1.1;
+
+/** The mark of a key's id at a point. */
+export const drawKey = (at, { x, y }) =>
+  svg(
+    "g.key-marker",
+    { transform: `translate(${x} ${y}) scale(${unit() / 15})` },
+    svg("path", { d: "M0-8 8 0 0 8-8 0Z" }),
+    svg("title", `id of the key: ${at}`),
+  );
+
+/** The hops of a lookup as the items of a list. */
+export const listHops = (path) =>
+  path.map((hop, at) => {
+    const latency = typeof hop.latency_us === "number" ? ` ${span(hop.latency_us)}` : "";
+    return element(
+      "li",
+      { "data-hop": at, "data-responded": hop.responded === false ? "no" : "yes" },
+      element("b", short(text(hop.name ?? hop.id, "?"), 22)),
+      ` ${truncate(text(hop.reason), 60)}`,
+      element("span.soft.numbers", hop.responded === false ? " did not respond" : latency),
+    );
+  });
+
+/** The finger table of a member. The finger with the number `used` is marked. */
+export function fingerTable(member, bits, used = null, prefix = "") {
+  const runs = runsOf(member.view);
+  const single = (_, index) => {
+    const run = runs.find((it) => it.first <= index + 1 && index + 1 <= it.last);
+    return { first: index + 1, last: index + 1, at: run?.at ?? null };
+  };
+  const row = (run) => {
+    const step = 1n << BigInt(run.first - 1);
+    const start = (member.at + step) % (1n << BigInt(bits));
+    const sum = bits <= ROWS_LIMIT ? `${member.at} + ${step} → ` : "";
+    return element(
+      "tr",
+      { "data-used": run.first === used },
+      element("td", nameOf(run)),
+      element("td", element("span.soft", sum), short(String(start), 12)),
+      element("td", run.at === null ? "?" : prefix + short(String(run.at), 12)),
+    );
+  };
+  const heads = ["Finger", "Start", "Node"].map((name) => element("th", { scope: "col" }, name));
+  return element(
+    "table.finger-table",
+    element("caption", `Fingers of ${short(member.node.name, 12)}`),
+    element("thead", element("tr", heads)),
+    element("tbody", (bits <= ROWS_LIMIT ? Array.from({ length: bits }, single) : runs).map(row)),
+  );
+}

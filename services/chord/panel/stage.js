@@ -1,0 +1,143 @@
+// Chord in the simulator: each node at its id, the ids that it serves, the fingers of one node, and
+// the hops of the last lookup.
+
+import { angle, arc, point, ring } from "./geometry.js";
+import { drawFingers, drawHops, drawKey, fingerOf, fingerTable, listHops } from "./routing.js";
+import { element, set, svg } from "/page/dom.js";
+import { some } from "/page/format.js";
+
+/** With more nodes, their names stand around the circle. */
+const FEW = 16;
+
+export function describe({ state }) {
+  const copies = state.replica_keys > 0 ? "copy" : "";
+  const keys = state.keys > 0 ? some(state.keys, "key") : copies;
+  if (state.phase !== "member") return { role: state.phase, colour: 2 };
+  return state.ready ? { role: keys, colour: 0 } : { role: "waits", colour: 3 };
+}
+
+export function place(nodes, area) {
+  const bits = Math.max(...nodes.map((node) => node.state?.bits ?? 3));
+  const angles = nodes.map((node) => angle(BigInt(node.name.slice(1)), bits));
+  const gaps = angles.map((theta, at) => (angles[at + 1] ?? angles[0] + 2 * Math.PI) - theta);
+  const margin = area.rem * (nodes.length > FEW ? 3.3 : 3.9);
+  area.ring = Math.max(area.rem * 3, Math.min(area.width, area.height) / 2 - margin);
+  const room = Math.min(...gaps.filter((gap) => gap > 0)) * area.ring * 0.44;
+  area.radius = Math.min(room, area.rem * (nodes.length > FEW ? 0.5 : 1.3));
+  const spot = (theta) => {
+    const { x, y } = point(0, area.ring, theta);
+    const sides = Math.abs(x) > area.ring * 0.3 ? ["left", "right"] : ["above", "below"];
+    return { x: area.x + x, y: area.y + y, side: sides[Number((sides[0] === "left" ? x : y) > 0)] };
+  };
+  return new Map(nodes.map((node, at) => [node.name, spot(angles[at])]));
+}
+
+/** The last lookup of a client: its id and its path. The fields come from `labels::path`. */
+function lookupAt({ run, index }) {
+  for (let at = index; at >= 0; at -= 1) {
+    const { node, sent, states, text } = run.events[at];
+    if (text.startsWith("A client sends")) return null;
+    const forwarded = sent?.find((it) => it.fields[1]?.[0] === "hop")?.fields;
+    const [id, ...hops] = forwarded ?? states?.[node]?.lookup ?? [];
+    if (!id) continue;
+    const path = hops.map(([, hop]) => {
+      const [name, reason, silence] = hop.split(", ");
+      return { id: name.slice(1), name, reason, responded: !silence };
+    });
+    return { id: BigInt(id[1]), path };
+  }
+  return null;
+}
+
+/** What the drawing and the table show. It stays the same object while it does not change. */
+let shown = {};
+
+function focusOf(scene) {
+  const { run, index, nodes, selection } = scene;
+  const key = `${scene.runNumber} ${index} ${selection?.nodes}`;
+  if (key === shown.key) return shown.focus;
+  const acting = run.events.findLast((it, at) => at <= index && it.node && !it.is_routine);
+  const name = selection?.nodes?.at(-1) ?? acting?.node ?? nodes[0]?.name;
+  const lookup = lookupAt(scene);
+  const inputs = [name, `${lookup?.id} ${JSON.stringify(lookup?.path)}`, ...nodes];
+  const isSame = inputs.length === shown.inputs?.length;
+  if (isSame && inputs.every((it, at) => it === shown.inputs[at])) {
+    shown.key = key;
+    return shown.focus;
+  }
+  const { bits, members } = ring(nodes.map((it) => ({ ...it, name: it.name.slice(1) })));
+  const member = members.find((it) => `n${it.at}` === name);
+  shown = { key, inputs, focus: { bits, members, member, lookup } };
+  return shown.focus;
+}
+
+export class Backdrop {
+  constructor() {
+    this.element = svg("g.chord-ring");
+  }
+
+  update(scene) {
+    const [focus, { area, radius }] = [focusOf(scene), scene];
+    if (focus === this.focus && area === this.area) return;
+    Object.assign(this, { focus, area });
+    const { bits, members, member, lookup } = focus;
+    const circle = { middle: 0, rim: area.ring, bits };
+    const serving = members.filter((it) => it.view.ready && it.node.status !== "down");
+    const served = (it) =>
+      svg("path", {
+        class: it === member ? "arc chosen" : "arc",
+        d: arc(0, area.ring, it.from, it.angle),
+      });
+    const inside = area.ring - radius - area.rem * 0.6;
+    const drawn = svg(
+      "g",
+      svg("circle.rim", { r: area.ring }),
+      serving.map(served),
+      members.length > FEW && members.map((it) => drawName(it, area.ring + radius + 4)),
+      member?.node.status === "up" && drawFingers(member, circle),
+      lookup && drawHops(lookup.path, circle).map((hop) => hop.shape),
+      lookup && drawKey(lookup.id, point(0, inside, angle(lookup.id, bits))),
+    );
+    set(this.element, { transform: `translate(${area.x} ${area.y})` }).replaceChildren(drawn);
+  }
+}
+
+/** The name of a node, along the radius. */
+function drawName(member, distance) {
+  const isLeft = member.angle > Math.PI;
+  const degrees = (member.angle * 180) / Math.PI + (isLeft ? 90 : -90);
+  const position = { x: isLeft ? -distance : distance, transform: `rotate(${degrees})` };
+  const anchor = { dy: "0.35em", "text-anchor": isLeft ? "end" : "start" };
+  return svg("text.ring-name", { ...position, ...anchor }, `n${member.at}`);
+}
+
+export class Details {
+  constructor() {
+    this.element = element("div.routing");
+  }
+
+  update(scene) {
+    const focus = focusOf(scene);
+    if (focus === this.focus || !focus.member) return;
+    this.focus = focus;
+    const { bits, member, lookup } = focus;
+    const { predecessor, successors = [], ready } = member.view;
+    const path = lookup?.path ?? [];
+    const step = path.findIndex((hop) => hop.id === String(member.at));
+    const named = { ...member, node: { name: `n${member.at}` } };
+    const names = (peers) => peers.map((peer) => `n${peer.id}`).join(", ") || "none";
+    const fact = (name, value) => element("p", element("span.soft", `${name} `), value);
+    const isDown = member.node.status === "down";
+    this.element.replaceChildren(
+      fingerTable(named, bits, step < 0 ? null : fingerOf(path[step + 1]), "n"),
+      element(
+        "div",
+        fact("Predecessor", names(predecessor ? [predecessor] : [])),
+        fact("Successors", names(successors)),
+        fact("Serves", ready && !isDown ? `(${ready.after}, ${ready.to}]` : "nothing"),
+        lookup && element("h3", `Lookup of ${lookup.id}`),
+        element("ol.hops", listHops(path)),
+      ),
+    );
+  }
+}
