@@ -26,7 +26,7 @@ export function place(nodes, area) {
   area.radius = Math.min(room, area.rem * (nodes.length > FEW ? 0.5 : 1.3));
   const spot = (theta) => {
     const { x, y } = point(0, area.ring, theta);
-    const sides = Math.abs(x) > area.ring * 0.3 ? ["left", "right"] : ["above", "below"];
+    const sides = Math.abs(x) > area.ring * 0.6 ? ["left", "right"] : ["above", "below"];
     return { x: area.x + x, y: area.y + y, side: sides[Number((sides[0] === "left" ? x : y) > 0)] };
   };
   return new Map(nodes.map((node, at) => [node.name, spot(angles[at])]));

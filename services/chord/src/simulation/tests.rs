@@ -51,8 +51,10 @@ fn invariants_hold_in_runs_with_many_faults() {
             )
         };
         let rounds: Vec<_> = (0..3).map(round).collect();
-        let lines =
-            run(&format!("setup nodes=5 seed={seed} loss=2;restart n14;{}", rounds.join(";")));
+        let lines = run(&format!(
+            "setup nodes=5 seed={seed} loss=2;restart n14;run 1ms;{}",
+            rounds.join(";")
+        ));
         assert!(lines.contains("client: found") && !lines.contains("Violated"), "{seed}: {lines}");
     }
 }

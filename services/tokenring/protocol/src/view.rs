@@ -11,24 +11,14 @@ use crate::{FencingToken, Incarnation, TokenRing};
 
 /// The maximum number of waiting clients that a view names.
 const MAX_WAITERS: usize = 5;
+/// A view is sent whenever it changes, so its clock moves in steps.
+const CLOCK_STEP_MS: u64 = 250;
 
 /// The state of a node. Times are on its own clock, which begins with each incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct View {
     /// The name of the node.
     pub name: String,
-    /// The present incarnation.
-    pub incarnation: Incarnation,
-    /// The time of this view.
-    pub clock_ms: u64,
-    /// The end of the node's lease.
-    pub lease_end_ms: u64,
-    /// The end of the node's promise not to vote for a new token.
-    pub promise_end_ms: u64,
-    /// The length of a new promise.
-    pub token_timeout_ms: u64,
-    /// The last round that the node has voted for or acknowledged.
-    pub round: u64,
     /// The highest fencing token that the node has seen.
     pub fencing_token: FencingToken,
     /// The last known holder of the token.
@@ -50,6 +40,18 @@ pub struct View {
     pub locks: u64,
     /// How many of these locks were revoked.
     pub revoked: u64,
+    /// The present incarnation.
+    pub incarnation: Incarnation,
+    /// The time of this view, rounded down.
+    pub clock_ms: u64,
+    /// The end of the node's lease.
+    pub lease_end_ms: u64,
+    /// The end of the node's promise not to vote for a new token.
+    pub promise_end_ms: u64,
+    /// The length of a new promise.
+    pub token_timeout_ms: u64,
+    /// The last round that the node has voted for or acknowledged.
+    pub round: u64,
     /// The ring, in the order of the token.
     pub ring: Vec<MemberView>,
 }
@@ -89,12 +91,6 @@ impl View {
         };
         Self {
             name: name(&node.config.me).unwrap_or_default(),
-            incarnation: node.incarnation,
-            clock_ms: ms(now),
-            lease_end_ms: ms(node.lease.end),
-            promise_end_ms: ms(node.promise.until),
-            token_timeout_ms: ms(node.config.token_timeout),
-            round: node.round.unwrap_or(0),
             fencing_token: node.highest,
             holder: node.holder.as_ref().and_then(name),
             is_ready: node.readiness == Readiness::Ready,
@@ -109,6 +105,12 @@ impl View {
             waiters: waiters.map(|waiter| waiter.lock.label.clone()).collect(),
             locks: node.locks,
             revoked: node.revoked,
+            incarnation: node.incarnation,
+            clock_ms: ms(now) / CLOCK_STEP_MS * CLOCK_STEP_MS,
+            lease_end_ms: ms(node.lease.end),
+            promise_end_ms: ms(node.promise.until),
+            token_timeout_ms: ms(node.config.token_timeout),
+            round: node.round.unwrap_or(0),
             ring: node.config.ring.iter().map(member).collect(),
         }
     }
