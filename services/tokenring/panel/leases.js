@@ -15,14 +15,14 @@ export const clientName = (label) => truncate(text(label), 12) || "a client";
 /** The view of a node. One that is down has lost its token and its clients. */
 const viewOf = (node) => (node.health === "unreachable" ? {} : record(node.view));
 
-/** The token and the clients of a node at `spot`, on the side that faces `middle`. */
-export function drawMarks(node, spot, middle, radius) {
+/** The token and the clients of a node at `spot`, on the side that faces `towards`. */
+export function drawMarks(node, spot, towards, radius) {
   const [view, rem] = [viewOf(node), unit()];
-  const inwards = Math.atan2(middle.y - spot.y, middle.x - spot.x);
+  const side = Math.atan2(towards.y - spot.y, towards.x - spot.x);
   const mark = (kind, turn, r, title) => {
     const distance = radius + rem * 0.5 + r;
-    const cx = spot.x + Math.cos(inwards + turn) * distance;
-    const cy = spot.y + Math.sin(inwards + turn) * distance;
+    const cx = spot.x + Math.cos(side + turn) * distance;
+    const cy = spot.y + Math.sin(side + turn) * distance;
     const square = { x: cx - r, y: cy - r, width: 2 * r, height: 2 * r };
     return svg(`rect.${kind}`, { ...square, rx: kind === "token" ? r : 1 }, svg("title", title));
   };

@@ -69,8 +69,10 @@ export class Drawing {
     }
     this.keyed.show(members.map((member) => [member.node.key, member]));
     enter(this.keyed.elements.values());
-    const centre = { x: middle, y: middle };
-    const marks = members.map(({ node, spot }) => drawMarks(node, spot, centre, size * 1.6));
+    // The marks are above a node, because its caption is below.
+    const marks = members.map(({ node, spot }) =>
+      drawMarks(node, spot, { ...spot, y: 0 }, size * 1.6),
+    );
     this.marks.replaceChildren(svg("g", marks));
     this.leases.update(
       members.map(({ node }) => node),
