@@ -55,6 +55,9 @@ impl Algorithm for SimulatedRing {
         if setup.number("timeout") < 6 * setup.number("heartbeat") {
             return Err("timeout must be at least six times heartbeat".to_owned());
         }
+        if setup.number("heartbeat") < 4 * setup.number("latency") {
+            return Err("heartbeat must be at least four times latency".to_owned());
+        }
         Ok(Self { setup: setup.clone(), clients: Clients::default() })
     }
 

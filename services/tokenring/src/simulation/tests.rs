@@ -71,3 +71,9 @@ fn removed_node_passes_the_token_on_and_exits() {
          request n3 lock Bob;run 1s");
     assert!(lines.contains("n1 exits") && lines.contains("grants Bob"), "{lines}");
 }
+
+#[test]
+fn network_that_is_too_slow_for_the_heartbeat_is_rejected() {
+    let error = SIMULATION.record("setup latency=126", 0..1).unwrap_err();
+    assert!(error.contains("at least four times latency"), "{error}");
+}
