@@ -81,7 +81,7 @@ impl Narrator {
                 let is_routine = !self.retrying.insert(step.node);
                 Some(Sentence { is_routine, ..Sentence::new("will repeat the lookup", ELECTION) })
             }
-            Effect::Notify(Notification::Joined(_))
+            Effect::Notify(Notification::Joined(_) | Notification::Ready)
             | Effect::Arm(..)
             | Effect::Disarm(_)
             | Effect::Persist(_) => None,

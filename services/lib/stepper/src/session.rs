@@ -179,7 +179,7 @@ impl<A: Algorithm> Session<A> {
             (1, true) => "starts",
             (1, false) => "has started",
             (_, true) => "start",
-            (_, false) => "have started, and have found each other",
+            (_, false) => "have started, and have had time to find each other",
         };
         self.skip(format!("{} {verb}", list(nodes.iter().copied().map(A::name))), |session| {
             for node in nodes {

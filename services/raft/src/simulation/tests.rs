@@ -135,7 +135,7 @@ fn invalid_script_names_the_command_and_the_remedy() {
         ("setup;run 99999s", "a run lasts at most 1800 s"),
         ("setup;jump", "`jump`: this is no command"),
         ("setup;crash n7", "`crash n7`: there is no node n7; the nodes are n1, n2"),
-        ("setup;crash n1;pause n1", "`pause n1`: n1 is down; restart it first"),
+        ("setup;crash n1;pause n1", "`pause n1`: n1 is down; restart it"),
         ("setup;fire n1 Heartbeat", "the armed timers of n1 are Election"),
         ("setup;drop m1", "no such message is on its way"),
         ("setup;request n1 fly", "write put KEY VALUE"),

@@ -35,6 +35,11 @@ pub(super) fn label(message: &Message) -> Label {
             let queue = ("queue", list(token.requesters.keys()));
             label("Token", 7, &text, vec![("fencing token", text.clone()), queue])
         }
+        Message::Relay(to, token) => routine(
+            "Relay",
+            7,
+            vec![("for", to.to_string()), ("fencing token", format!("{:?}", token.fencing_token))],
+        ),
         Message::TokenRequest(request) => {
             let fields = vec![("requester", request.node.to_string()), round(request.round)];
             label("Request", 5, &format!("for {}", request.node), fields)

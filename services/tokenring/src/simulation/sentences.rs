@@ -103,6 +103,9 @@ fn received(step: &Step<'_>, from: NodeId, message: &Message) -> Sentence {
         Message::TokenRequest(request) => {
             Sentence::routine(format!("hears that {} wants the token", request.node), REQUEST)
         }
+        Message::Relay(to, _) => {
+            Sentence::routine(format!("gets a copy of the token for {to} from {from}"), DUPLICATE)
+        }
         Message::Taken => Sentence::routine(format!("hears that {from} has given the lock"), GRANT),
         Message::Announce(announce) => announced(step, from, announce),
         Message::LeaseRequest(_) => {
@@ -166,6 +169,9 @@ fn sent(step: &Step<'_>, to: NodeId, message: &Message) -> Option<Sentence> {
         Message::Token(_) if is_heartbeat && !step.before.has_token => {
             Sentence::routine(format!("sends the token to {to} again"), DUPLICATE)
         }
+        Message::Token(_) if matches!(step.trigger, Trigger::Message(_, Message::Relay(..))) => {
+            Sentence::routine("hands it on", DUPLICATE)
+        }
         Message::Token(token) => {
             let (idle, rule) = if is_heartbeat { ("idle ", CIRCULATE) } else { ("", REQUEST) };
             let text = format!("passes the {idle}token to {to} as {:?}", token.fencing_token);
@@ -195,6 +201,7 @@ fn sent(step: &Step<'_>, to: NodeId, message: &Message) -> Option<Sentence> {
         | Message::Vote(_)
         | Message::ProbeResponse(_)
         | Message::Admit(_)
+        | Message::Relay(..)
         | Message::Leave => return None,
     })
 }

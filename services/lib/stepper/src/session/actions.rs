@@ -197,7 +197,7 @@ impl<A: Algorithm> Session<A> {
         self.simulator()
             .is_up(node)
             .then_some(node)
-            .ok_or(format!("{name} is down; restart it first"))
+            .ok_or(format!("{name} is down; restart it, and then take a step"))
     }
 
     fn running_nodes(&mut self, names: &[&str]) -> Result<Vec<NodeId>, String> {
