@@ -109,11 +109,15 @@ impl TokenRing {
             false => !self.has_fresh_lease(),
         };
         if is_needed && self.lease.next_request_at <= self.now {
-            self.lease.next_request_at = self.now + self.config.heartbeat / 2;
-            let request = LeaseRequest { round: self.highest.round(), stamp: self.stamp() };
-            self.send_to_others(&Message::LeaseRequest(request), out);
-            self.count_own_promise(out);
+            self.request_lease(out);
         }
+    }
+
+    fn request_lease(&mut self, out: &mut Outbox<Self>) {
+        self.lease.next_request_at = self.now + self.config.heartbeat / 2;
+        let request = LeaseRequest { round: self.highest.round(), stamp: self.stamp() };
+        self.send_to_others(&Message::LeaseRequest(request), out);
+        self.count_own_promise(out);
     }
 
     pub(crate) fn on_ack(&mut self, from: NodeId, ack: Ack, out: &mut Outbox<Self>) {
@@ -142,13 +146,24 @@ impl TokenRing {
             return;
         }
         self.lease.end = end;
-        out.arm(Timer::NoMajority, self.lease_left() + 3 * self.config.heartbeat);
+        self.ready_until = end + 3 * self.config.heartbeat;
+        out.arm(Timer::NoMajority, self.lease_left());
         if std::mem::replace(&mut self.readiness, Readiness::Ready) != Readiness::Ready {
             out.notify(Notification::Ready(true));
         }
     }
 
+    /// The lease has ended. The node stays ready for as long as an election takes. If it has heard
+    /// of the token since it last asked, the promises of the others may last longer than it knows.
     pub(crate) fn on_no_majority(&mut self, out: &mut Outbox<Self>) {
+        if self.now < self.ready_until {
+            out.arm(Timer::NoMajority, self.ready_until - self.now);
+            let heard_since = self.lease.end + self.config.heartbeat / 2 < self.promise.until;
+            if heard_since && self.token.is_none() {
+                self.request_lease(out);
+            }
+            return;
+        }
         self.readiness = Readiness::NoMajority;
         out.notify(Notification::Ready(false));
         self.reject_waiters(Error::NoMajority, |_| true, out);

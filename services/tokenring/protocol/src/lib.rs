@@ -102,6 +102,8 @@ pub struct TokenRing {
     promise: Promise,
     lease: Lease,
     readiness: Readiness,
+    /// Until when the node stays ready without a new lease.
+    ready_until: Duration,
     election: Option<Election>,
     /// The number of elections that this node has started since it last heard of a token.
     attempts: u32,
@@ -127,7 +129,7 @@ pub enum Timer {
     Lock,
     /// No announcement of the token arrived in time.
     TokenLost,
-    /// No majority has confirmed a token for a while.
+    /// The lease has ended, or no majority has confirmed a token for a while after that.
     NoMajority,
     /// A node with an empty disk asks the others for their rounds.
     Probe,
@@ -150,6 +152,7 @@ impl TokenRing {
             promise: Promise::default(),
             lease: Lease::default(),
             readiness: Readiness::Starting,
+            ready_until: Duration::ZERO,
             election: None,
             attempts: 0,
             recovery: Recovery::default(),

@@ -184,3 +184,19 @@ fn broken_link_starves_no_client_and_loses_no_token() {
         assert_eq!(rounds.len(), 1, "{hold_ms} ms");
     }
 }
+
+/// An idle node asks for the promises only now and then, so its lease ends before theirs.
+#[test]
+fn majority_stays_ready_while_it_replaces_the_token() {
+    for offset_ms in (0..4_000).step_by(130) {
+        let mut ring = Ring::new();
+        ring.run(ms(offset_ms));
+        ring.lock(1).expect("the lock is free");
+        ring.run(ms(50));
+        ring.0.crash(NodeId(1));
+        ring.0.run_until(ring.0.now() + ms(10_000), |_, step| {
+            let is_unready = |it: &Notification| matches!(it, Notification::Ready(false));
+            assert!(!step.notifications.iter().any(is_unready), "{offset_ms} ms: {}", step.node);
+        });
+    }
+}
