@@ -29,6 +29,8 @@ const KEYS: u64 = 2;
 const NODE_TIME: Duration = Duration::from_secs(1);
 /// How long a final operation is retried.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many final operations each node gets at once.
+const FINAL_CLIENTS: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 const CRASH_LIMIT: &str = "Fewer than r nodes (3) crash before the ring has recovered";
@@ -170,8 +172,10 @@ async fn use_every_node(client: Client) -> Result<(), Failure> {
     for (service, ring) in connect(&client)? {
         let write = ("write", json!({ "key": service, "node": service, "value": "last" }));
         let reads = keys.iter().map(|key| ("read", json!({ "key": key, "node": service })));
-        let operations = std::iter::once(write).chain(reads).collect();
-        nodes.spawn(execute_all(client.clone(), ring, operations));
+        let operations: Vec<_> = std::iter::once(write).chain(reads).collect();
+        for part in operations.chunks(operations.len().div_ceil(FINAL_CLIENTS)) {
+            nodes.spawn(execute_all(client.clone(), ring.clone(), part.to_vec()));
+        }
     }
     nodes.join_all().await;
     Ok(())

@@ -32,10 +32,11 @@ fn service_without_peers_is_partitioned_from_its_clients() {
     let mut sandbox = Sandbox::new();
     sandbox.up(&["text"]);
     for fault in
-        [&["partition"][..], &["loss", "--probability", "1"], &["delay", "--min-ms", "9000"]]
+        [&["partition"][..], &["loss", "--probability", "1"], &["delay", "--min-ms", "59000"]]
     {
         sandbox.succeed(&[&["fault"], fault, &["text"]].concat());
-        assert!(!sandbox.run(&["text", "--timeout", "1", "reverse", "ab"]).status.success());
+        let output = sandbox.run(&["text", "--timeout", "1", "reverse", "ab"]);
+        assert!(!output.status.success(), "{fault:?}: {output:?}");
         sandbox.succeed(&["fault", "heal", "text"]);
         assert!(sandbox.succeed(&["text", "--timeout", "60", "reverse", "ab"]).contains("ba"));
     }

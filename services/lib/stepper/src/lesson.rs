@@ -68,7 +68,7 @@ impl Lesson {
         }
         chapters.retain(|chapter| !chapter.narration.is_empty() || !chapter.commands.is_empty());
         let has_title = chapters.first().is_some_and(|first| first.commands.is_empty());
-        let title = has_title.then(|| chapters.remove(0).narration.join(" ")).unwrap_or_default();
+        let title = if has_title { chapters.remove(0).narration.join(" ") } else { String::new() };
         Self { name: name.to_owned(), title, chapters }
     }
 

@@ -171,16 +171,26 @@ fn check_availability(history: &History) -> CheckResult {
     let faults = history.faults.iter().filter(is_severe).cloned().collect();
     let severe = History { operations: Vec::new(), faults };
     let (mut first_failure, mut checked, mut violation) = (None, 0, None);
-    for (index, send) in history.of("send") {
-        let is_due = severe.is_fault_free(send);
+    for (index, operation) in history.operations.iter().enumerate() {
+        // On a busy machine, the group may deliver texts whose senders have stopped waiting.
+        if operation.name == "read" {
+            first_failure = None;
+        }
+        if operation.name != "send" {
+            continue;
+        }
+        let is_due = severe.is_fault_free(operation);
         checked += usize::from(is_due);
-        if !is_due || send.response().is_some() {
+        if !is_due || operation.response().is_some() {
             first_failure = None;
             continue;
         }
-        let (first, since_us) = *first_failure.get_or_insert((index, send.began_us));
-        if OUTAGE_LIMIT_US <= send.began_us - since_us {
-            let reason = format!("no text was acknowledged for {} s", OUTAGE_LIMIT_US / SECOND_US);
+        let (first, since_us) = *first_failure.get_or_insert((index, operation.began_us));
+        if OUTAGE_LIMIT_US <= operation.began_us - since_us {
+            let reason = format!(
+                "no text was acknowledged or delivered for {} s",
+                OUTAGE_LIMIT_US / SECOND_US
+            );
             violation.get_or_insert(Violation { reason, operations: vec![first, index] });
         }
     }

@@ -25,6 +25,9 @@ pub(super) const ALL: &[(&str, &str)] = &[
     (FRESH_READS, "A read sees every write that was acknowledged before the read began."),
 ];
 
+/// An entry, and the term of the entry before it.
+type LinkedEntry = (Entry, Option<Term>);
+
 /// A fact, and the event in which it was first seen.
 #[derive(Clone)]
 struct Seen<T> {
@@ -37,8 +40,8 @@ struct Seen<T> {
 pub(super) struct Invariants {
     /// The leader of each term, with the last entry of its log.
     leaders: BTreeMap<Term, Seen<Index>>,
-    /// Each entry that any log has had, with the term of the entry before it.
-    entries: BTreeMap<(Index, Term), Seen<(Entry, Option<Term>)>>,
+    /// Each entry that any log has had.
+    entries: BTreeMap<(Index, Term), Seen<LinkedEntry>>,
     /// The committed entries, with the term in which they were first known to be.
     committed: BTreeMap<Index, Seen<(Entry, Term)>>,
     /// The term, role, last entry and commit index of each node when it was last checked.
