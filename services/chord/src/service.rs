@@ -111,7 +111,7 @@ impl Service {
         }))
     }
 
-    /// Adds the node service, which is ready while the node is a member with its keys, and the links.
+    /// Adds the node service, which is ready while the node has its keys, and the links.
     pub(crate) fn services(&self, services: Services) -> Services {
         let node = NodeServiceServer::new(self.clone());
         let services = services.with(compat::Process::Node(self.clone()).server());

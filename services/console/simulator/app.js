@@ -17,7 +17,12 @@ export class App {
   /** `module` is the stage.js of the system. `onMove(isNewRun)` is called after each change. */
   constructor(simulation, module, onMove = () => {}) {
     Object.assign(this, { simulation, onMove, selection: null, lesson: null, chapters: [] });
-    Object.assign(this, { runNumber: 0, nodes: new Map(), isDue: false, isActing: false });
+    Object.assign(this, {
+      runNumber: 0,
+      nodes: new Map(),
+      isDue: false,
+      actions: Promise.resolve(),
+    });
     setText(byId("title"), simulation.title);
     document.title = `${simulation.title} · Ensemble simulator`;
     this.player = new Player(() => this.draw(), showError);
@@ -104,9 +109,13 @@ export class App {
   }
 
   /** Continues the run from the present moment with a command. Its former future is dropped. */
-  async act(command) {
+  act(command) {
+    // An action waits for the run of the one before it.
+    this.actions = this.actions.then(() => this.branch(command));
+  }
+
+  async branch(command) {
     const { player } = this;
-    if (this.isActing) return;
     if (player.isAtEnd && player.run.violation) {
       return showError(new Error("The run has ended at a violation. Step back to change it."));
     }
@@ -114,7 +123,6 @@ export class App {
     player.pause();
     const run = player.run.branch(player.index, player.time, command);
     const isAction = (event) => event.command === run.commands.length - 1;
-    this.isActing = true;
     try {
       await run.loadUntil(() => run.events.at(-1).command >= run.commands.length - 1);
       const index = run.events.findIndex(isAction);
@@ -124,8 +132,6 @@ export class App {
       if (isPlaying) player.play();
     } catch (error) {
       showError(error);
-    } finally {
-      this.isActing = false;
     }
   }
 

@@ -122,7 +122,8 @@ export class Diagram {
       }
       for (const message of events[index].sent ?? []) {
         const isOver = message.dropped && message.arrives <= scene.time;
-        if (isOver && isDrawn(message)) this.drawMessage(message, message.arrives, 1, true);
+        if (isOver && isDrawn(message))
+          this.drawMessage(message, message.arrives, 1, message.dropped);
       }
     }
     for (const message of scene.messages.filter(isDrawn)) {
@@ -149,9 +150,15 @@ export class Diagram {
   }
 
   /** Draws the part of a message's way that it has made until a time. */
-  drawMessage(message, until, progress, isDropped) {
+  drawMessage(message, until, progress, dropped) {
     const { pen, rem } = this;
-    const part = isDropped && progress > 0.5 ? 0.5 / progress : 1;
+    // A lost message ends between two lines, so that it does not seem to reach another node.
+    const lines =
+      Math.round(
+        Math.abs(this.lanes.get(message.to) - this.lanes.get(message.from)) / this.laneHeight,
+      ) || 1;
+    const end = !dropped || dropped.includes("down") ? 1 : (Math.ceil(lines / 2) - 0.5) / lines;
+    const part = progress > end ? end / progress : 1;
     const [x1, y1] = [this.x(message.sent), this.lanes.get(message.from)];
     const x2 = x1 + (this.x(until) - x1) * part;
     const y2 = y1 + ((this.lanes.get(message.to) ?? y1) - y1) * progress * part;
@@ -159,7 +166,7 @@ export class Diagram {
     const isSelected = this.scene.selection?.message === message.id;
     pen.globalAlpha = message.is_routine && !isSelected ? 0.3 : 1;
     this.line(x1, y1, x2, y2, colour, isSelected ? 3.5 : 1.4, message.is_response ? [4, 2] : []);
-    if (part < 1) {
+    if (dropped && progress >= end) {
       this.cross(x2, y2, this.colours.bad, 0.2);
     } else if (progress === 1) {
       const [angle, size] = [Math.atan2(y2 - y1, x2 - x1), rem * 0.55];

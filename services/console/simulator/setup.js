@@ -25,7 +25,9 @@ export function setupDialog(app, onStart) {
     setText(byId("setup-bug-about"), about ? `${about}.` : "");
   };
   byId("open-setup").onclick = () => {
-    parameters.forEach((it, at) => (inputs[at].value = app.setup?.[it.name] ?? it.default));
+    // The parameters of a lesson only stage its events.
+    const setup = app.lesson ? {} : app.setup;
+    parameters.forEach((it, at) => (inputs[at].value = setup?.[it.name] ?? it.default));
     bug.value = app.setup?.bug ?? "";
     bug.onchange();
     dialog.returnValue = "";

@@ -34,6 +34,8 @@ pub static SIMULATION: Simulation = Simulation {
     parameters: &[
         Parameter::new("nodes", "Nodes: one server and its clients", [2, 3, 5]),
         Parameter::new("size", "First upload of each client, kB; 0 for none", [0, 8, SIZE_LIMIT]),
+        // The sender repeats datagrams that others overtake, which would look like a loss.
+        Parameter::new("jitter", "Random extra time, % of the latency", [0, 0, 1_000]),
     ],
     latency_ms: 20,
     requests: &["put 8", "put 8 stop-and-wait", "get"],

@@ -145,7 +145,11 @@ fn read_lesson(simulation: &Simulation, arguments: &Arguments) -> Result<Option<
     let read =
         |path: &Path| read_file(path).with_context(|| format!("cannot read {}", path.display()));
     let text = arguments.from.as_deref().map(read).transpose()?.or(arguments.run.clone());
-    Ok(text.map(|text| Lesson::parse("", &text)))
+    // The page plays the run of a fault test to its end, which is within this time.
+    let is_test =
+        |text: &str| !text.contains([';', '\n']) && text.split(' ').any(|it| it == "test");
+    let rest = |text: &str| if arguments.print && is_test(text.trim()) { "\nrun 30s" } else { "" };
+    Ok(text.map(|text| Lesson::parse("", &format!("{}{}", text.trim(), rest(&text)))))
 }
 
 fn read_file(path: &Path) -> Result<String> {

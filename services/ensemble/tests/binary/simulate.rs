@@ -35,6 +35,17 @@ fn experiments_in_the_readmes_are_lessons() {
 }
 
 #[test]
+fn printed_run_of_a_fault_test_ends_at_its_violation() {
+    let sandbox = Sandbox::empty();
+    let test = sandbox.run(&["test", "raft", "--bug", "vote-for-anyone"]);
+    let text = String::from_utf8_lossy(&test.stdout);
+    let script =
+        text.split_once("#run=").and_then(|(_, rest)| rest.lines().next()).expect("a link");
+    let output = sandbox.run(&["simulate", "raft", "--print", "--run", &script.replace('+', " ")]);
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+}
+
+#[test]
 fn invalid_choice_names_the_remedy() {
     let sandbox = Sandbox::empty();
     let fail = |arguments: &[&str], code| sandbox.fail(&[&["simulate"], arguments].concat(), code);

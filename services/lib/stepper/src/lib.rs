@@ -93,9 +93,12 @@ impl Simulation {
             .map_err(|reason| format!("the simulation has failed: {reason}"))?
     }
 
-    /// All parameters of a setup.
+    /// All parameters of a setup. One of the algorithm replaces that of the network with its name.
     pub fn all_parameters(&self) -> Vec<Parameter> {
-        self.parameters.iter().copied().chain(script::network_parameters(self)).collect()
+        let is_free =
+            |network: &Parameter| self.parameters.iter().all(|it| it.name != network.name);
+        let network = script::network_parameters(self).into_iter().filter(is_free);
+        self.parameters.iter().copied().chain(network).collect()
     }
 
     /// The parsed lessons.

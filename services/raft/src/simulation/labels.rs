@@ -46,7 +46,7 @@ pub(super) fn label(message: &Message) -> Label {
                 ("lastLogTerm", last_log.term.0),
             ]);
             match pre_vote {
-                true => request("PreVote", 7, "pre-vote?", fields),
+                true => request("PreVote", 4, "pre-vote?", fields),
                 false => request("RequestVote", 3, "vote?", fields),
             }
         }
@@ -54,7 +54,7 @@ pub(super) fn label(message: &Message) -> Label {
             let fields =
                 vec![("term", term.0.to_string()), ("voteGranted", vote_granted.to_string())];
             let (kind, colour) =
-                if *pre_vote { ("PreVote response", 7) } else { ("RequestVote response", 3) };
+                if *pre_vote { ("PreVote response", 4) } else { ("RequestVote response", 3) };
             response(kind, colour, if *vote_granted { "yes" } else { "no" }, fields)
         }
         Message::AppendEntries(append) => match (append.entries.first(), append.entries.last()) {

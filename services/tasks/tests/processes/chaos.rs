@@ -62,7 +62,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
     let mut history = load.end(&WORKLOAD).await.unwrap();
     history.faults.push(Fault {
         kind: FaultKind::Kill,
-        nodes: vec!["master".to_owned()],
+        nodes: (1..=workers).map(|it| format!("worker-{it}")).chain(["master".into()]).collect(),
         description: "each process in turn".to_owned(),
         began_us: 0,
         ended_us: u64::MAX,
