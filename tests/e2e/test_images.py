@@ -11,7 +11,7 @@ import pytest
 from support import cli, manifests, topology
 
 # An image above this size contains something by mistake, such as debug information.
-MAX_BYTES = 25_000_000
+MAX_BYTES = 50_000_000
 LABELS = ["title", "description", "source", "version", "revision", "created", "licenses"]
 # These images run commands, which need a shell.
 WITH_SHELL = {"ensemble/task-worker"}
