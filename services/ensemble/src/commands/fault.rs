@@ -244,9 +244,13 @@ impl Services {
         Ok(format!("{}: frozen", list(&nodes)))
     }
 
-    /// Heals the named services, or else all that run.
+    /// Heals the named services, or else all that run. Under `ensemble up`, the port of a service
+    /// that it has not started may belong to another directory's topology.
     async fn heal(&self, names: &[String], context: &Context) -> Result<String> {
-        let all = || self.nodes.iter().map(|(_, node)| node.clone()).collect();
+        let is_ours = |node: &Node| {
+            self.state.as_ref().is_none_or(|state| state.service(&node.service).is_some())
+        };
+        let all = || self.nodes.iter().map(|(_, node)| node.clone()).filter(is_ours).collect();
         let nodes = if names.is_empty() { all() } else { self.named(names)? };
         let is_local: Vec<_> =
             nodes.iter().map(|node| self.signal(node, Signal::Continue)).collect();
